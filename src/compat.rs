@@ -12,6 +12,7 @@ use thiserror::Error;
 use crate::membership::identity::{ClusterId, Founder};
 use crate::paxos::Quorums;
 use crate::storage::journal::disk::advice;
+use crate::wire::certificates::Certificates;
 
 /// A host and a port, such as `node1.example.org:7101`, `127.0.0.1:7101` or `[::1]:7101`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,7 +64,33 @@ pub(crate) struct KeySource {
     pub folder: Option<Arc<Path>>,
     /// `key_file` of the configuration file.
     pub named: Option<Arc<Path>>,
+    /// They take the place of any file.
+    pub certificates: Option<GivenCertificates>,
 }
+
+/// Is compared by its address.
+#[derive(Clone, Debug)]
+pub(crate) struct GivenCertificates(pub Arc<dyn Certificates>);
+
+impl Ord for GivenCertificates {
+    fn cmp(&self, other: &Self) -> Ordering {
+        Arc::as_ptr(&self.0).addr().cmp(&Arc::as_ptr(&other.0).addr())
+    }
+}
+
+impl PartialOrd for GivenCertificates {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for GivenCertificates {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for GivenCertificates {}
 
 impl Settings {
     /// Gathers the settings from the addresses of a configuration.

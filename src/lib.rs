@@ -146,6 +146,7 @@ pub use self::{
     status::{AcceptorStatus, LeaderStatus, Noticed, RoleStatus, SlowDisk, Status, StoreStatus},
     storage::disk_machine::{DiskError, DiskMachine},
     storage::journal::disk::Recovered,
+    wire::certificates::Certificates,
 };
 pub use machine::Machine;
 pub use machine::batch::{KvCondition, KvExpiry, KvOperation, KvResult, MAX_BATCH};

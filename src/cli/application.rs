@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use super::{command, main_of};
 use crate::config::{ClusterConfig, MemberConfig};
@@ -13,6 +13,7 @@ use crate::member::Member;
 use crate::paxos::AnyStateMachine;
 use crate::paxos::limits::{MAX_COMMAND, MAX_JOINED};
 use crate::storage::disk_machine::DiskError;
+use crate::wire::certificates::Certificates;
 
 /// The commands that do not depend on the key-value store.
 const COMMANDS: [&str; 10] = [
@@ -21,6 +22,9 @@ const COMMANDS: [&str; 10] = [
 
 /// The name of the application that this process runs, if it is not `synod`.
 static PROGRAM: OnceLock<&'static str> = OnceLock::new();
+
+/// The certificates of that application, for each configuration that it reads.
+pub(super) static CERTIFICATES: OnceLock<Arc<dyn Certificates>> = OnceLock::new();
 
 /// The help of `log` and `propose` without the key-value store.
 const ABOUT_LOG: &str = "Print the history of a running cluster: the chosen commands, instance by instance.
@@ -68,6 +72,7 @@ pub struct Application {
     /// `None` for the state machine that the cluster's file names.
     machine: Option<AnyStateMachine>,
     pub(super) has_tolerant_timing: bool,
+    certificates: Option<Arc<dyn Certificates>>,
     pub(super) read_foreign: Option<Box<ReadForeign>>,
     pub(super) preflight: Option<Box<Preflight>>,
     pub(super) beside: Option<Box<Beside>>,
@@ -80,6 +85,7 @@ impl Application {
         version: None,
         machine: None,
         has_tolerant_timing: false,
+        certificates: None,
         read_foreign: None,
         preflight: None,
         beside: None,
@@ -100,6 +106,11 @@ impl Application {
     /// after a second of silence, and not after 120 ms, so it outlasts a long command or a busy moment.
     pub fn tolerant_timing(self) -> Self {
         Application { has_tolerant_timing: true, ..self }
+    }
+
+    /// Lets all commands use these [certificates](ClusterConfig::set_certificates) in place of a key file.
+    pub fn certificates(self, certificates: Arc<dyn Certificates>) -> Self {
+        Application { certificates: Some(certificates), ..self }
     }
 
     /// Lets `init --from` also take the backups of another program, such as one that this program replaces.
@@ -162,6 +173,9 @@ impl Application {
     /// argument is the program's name. A process may call one of the two, once.
     pub fn main_with(self, arguments: impl IntoIterator<Item = impl Into<OsString>>) -> ExitCode {
         PROGRAM.get_or_init(|| self.name);
+        if let Some(certificates) = &self.certificates {
+            CERTIFICATES.get_or_init(|| Arc::clone(certificates));
+        }
         main_of(self.command(), arguments.into_iter().map(Into::into).collect(), self)
     }
 
@@ -217,7 +231,7 @@ impl Application {
 
     /// Lets the backups that are made with this configuration name this program.
     pub(super) fn sign(&self, config: &mut ClusterConfig) {
-        let program = std::sync::Arc::new(self.name.to_owned());
+        let program = Arc::new(self.name.to_owned());
         config.change_settings(|settings| settings.program = Some(program.clone()));
     }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 
+use super::application::CERTIFICATES;
 use super::init::{PORT, address};
 use crate::config::{Address, ClusterConfig, MAX_FILE, MemberConfig, check_name};
 use crate::wire::keys::Keyring;
@@ -68,6 +69,15 @@ impl ConfigFile {
             ClusterConfig::from_bytes(&bytes).map_err(|error| format!("{path}, {error}"))?;
         self.key_file.iter().for_each(|path| config.set_key_file(path));
         config.find_key_file(self.folder());
+        if let Some(certificates) = CERTIFICATES.get() {
+            if self.key_file.is_some() {
+                return Err(
+                    "--key-file and SYNOD_KEY_FILE would have no effect beside certificates"
+                        .to_owned(),
+                );
+            }
+            config.set_certificates(Arc::clone(certificates));
+        }
         Ok(config)
     }
 

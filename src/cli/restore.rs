@@ -4,14 +4,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use super::Application;
 use super::output::{Verdict, fail, grouped, say, warn};
 use crate::machine::Machine;
-use crate::membership::identity::{ClusterId, ClusterIdentity};
-use crate::paxos::{AnyStateMachine, Snapshot};
-use crate::storage::snapshots::{BEGINNING, Origin, SnapshotFile, Stored};
+use crate::membership::identity::ClusterIdentity;
+use crate::paxos::AnyStateMachine;
+use crate::storage::snapshots::{SnapshotFile, Stored};
 
 /// A file in the current folder, which is removed when this value is dropped.
 pub(super) struct StateFile(PathBuf);
@@ -53,27 +52,7 @@ pub(super) fn convert(
     let refuse =
         |why| fail(format_args!("{}: {why}. Nothing was made", path.display()), Verdict::Fails);
     let Some(machine) = read(path).map_err(refuse)? else { return Ok(None) };
-    // No cluster has had this state. A new one takes only `machine` from this identity.
-    let cluster = ClusterIdentity {
-        id: ClusterId(0),
-        name: "foreign".to_owned(),
-        machine: Machine::Kv.to_string(),
-        lease: 0,
-        reply_bytes: 0,
-        quorums: (0, 0),
-        members: Vec::new(),
-        begins: None,
-    };
-    let cluster = Origin::of(&cluster, &machine, Some(application.name)).added_to(&cluster);
-    let newest = machine.version();
-    let snapshot = Snapshot {
-        until: BEGINNING,
-        applied: 0,
-        sessions: Default::default(),
-        machine: Arc::new(machine.with_active(newest)),
-        epoch: Default::default(),
-    };
-    let state = Stored { snapshot: Arc::new(snapshot), chain: Default::default() };
+    let (state, cluster) = Stored::foreign(machine, Some(application.name));
     StateFile::write_for("convert", &state, &cluster).map(Some)
 }
 

@@ -3,6 +3,7 @@
 //! Members may be behind, and may be cut off. What they say is current only once it is
 //! [confirmed](super::confirmation).
 
+use std::collections::BTreeSet;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,7 @@ use super::status_client::StatusError;
 use crate::config::later::stand_in;
 use crate::config::{Address, ClusterConfig};
 use crate::env::LONGEST;
-use crate::membership::party::Party;
+use crate::membership::party::{Party, RoleKind};
 use crate::membership::{MemberRole, Membership};
 use crate::paxos::{DiskId, Instance, LeaderId};
 use crate::wire::gossip::GossipMessage;
@@ -28,6 +29,26 @@ const ROUND: Duration = Duration::from_millis(50);
 /// An answer counts for this long. It covers a member that waits for a slow disk.
 const FRESH: Duration = Duration::from_secs(2);
 
+/// The last answers from one address, with their times. The two roles of a member may share it.
+#[derive(Debug, Default)]
+struct Answers {
+    leader: Option<(Instant, GossipMessage)>,
+    acceptor: Option<(Instant, GossipMessage)>,
+}
+
+impl Answers {
+    fn set(&mut self, answer: GossipMessage, now: Instant) {
+        let is_of_leader = answer.role.ends_with(RoleKind::Leader.name());
+        *if is_of_leader { &mut self.leader } else { &mut self.acceptor } = Some((now, answer));
+    }
+
+    fn recent(&self, kind: RoleKind, now: Instant) -> Option<&GossipMessage> {
+        let last = if kind == RoleKind::Leader { &self.leader } else { &self.acceptor };
+        let (then, answer) = last.as_ref()?;
+        (now < *then + FRESH).then_some(answer)
+    }
+}
+
 /// Greets addresses again and again, and keeps their last answers.
 #[derive(Debug)]
 pub(crate) struct Census {
@@ -38,7 +59,7 @@ pub(crate) struct Census {
     pub(super) stranger: Option<String>,
     net: Net,
     inbox: Inbox,
-    answers: Vec<(Address, Option<(Instant, GossipMessage)>)>,
+    answers: Vec<(Address, Answers)>,
     /// The token for the first address. Each further address has the next number.
     pub(super) token: u64,
     /// What a change asks of all roles with each gossip message.
@@ -78,9 +99,10 @@ impl Census {
 
     /// Greets these addresses too.
     pub(super) fn include(&mut self, mut addresses: Vec<Address>) {
-        addresses.retain(|new| self.answers.iter().all(|(known, _)| known != new));
+        let mut known: BTreeSet<Address> = self.answers.iter().map(|(at, _)| at.clone()).collect();
+        addresses.retain(|address| known.insert(address.clone()));
         if !addresses.is_empty() {
-            self.answers.extend(addresses.into_iter().map(|address| (address, None)));
+            self.answers.extend(addresses.into_iter().map(|address| (address, Answers::default())));
             let book = self
                 .answers
                 .iter()
@@ -100,8 +122,8 @@ impl Census {
         self.sends_at = self.now() + ROUND;
         self.ends = [self.ends[1], self.ends[2], self.primary().and_then(|it| it.end)];
         let mut is_sent = false;
-        for (index, (_, answer)) in self.answers.iter().enumerate() {
-            let is_primary = answer.as_ref().is_some_and(|(_, answer)| answer.is_primary);
+        for (index, (_, answers)) in self.answers.iter().enumerate() {
+            let is_primary = answers.leader.as_ref().is_some_and(|(_, answer)| answer.is_primary);
             let close = if is_primary { close.to_vec() } else { Vec::new() };
             is_sent |= !close.is_empty();
             let (stage, token) = (self.membership.stage(), self.token.wrapping_add(index as u64));
@@ -175,22 +197,21 @@ impl Census {
             );
             self.membership = membership;
         }
-        if let Some((_, answer)) =
+        if let Some((_, answers)) =
             self.answers.get_mut(gossip.token.wrapping_sub(self.token) as usize)
         {
-            *answer = Some((now, gossip));
+            answers.set(gossip, now);
         }
     }
 
-    /// The recent answer from this address.
-    pub(super) fn at(&self, address: &Address) -> Option<&GossipMessage> {
-        let (then, answer) = self.answers.iter().find(|(at, _)| at == address)?.1.as_ref()?;
-        (self.now() < *then + FRESH).then_some(answer)
+    /// The recent answer of a role of this kind from this address.
+    pub(super) fn at(&self, address: &Address, kind: RoleKind) -> Option<&GossipMessage> {
+        self.answers.iter().find(|(at, _)| at == address)?.1.recent(kind, self.now())
     }
 
-    /// The recent answer from the address of a role, whoever has given it.
+    /// The recent answer from the address of a role, whichever role of the same kind has given it.
     pub(super) fn near(&self, role: &MemberRole) -> Option<&GossipMessage> {
-        self.at(&self.config.address(role)?)
+        self.at(&self.config.address(role)?, RoleKind::of(role))
     }
 
     /// The recent answer of a role with the right disk.
@@ -202,7 +223,8 @@ impl Census {
     pub(super) fn misplaced(&self) -> Option<String> {
         self.membership.active().filter(|role| self.of(role).is_none()).find_map(|role| {
             let (written, words) = self.config.overruled(role)?;
-            self.at(written).filter(|it| it.disk == role.disk && it.role == role.name())?;
+            self.at(written, RoleKind::of(role))
+                .filter(|it| it.disk == role.disk && it.role == role.name())?;
             Some(words)
         })
     }
@@ -238,7 +260,8 @@ impl Census {
 
     /// Returns an error unless somebody has answered who knows at least the epoch of the file.
     pub(super) fn has_answers(&self) -> Result<(), StatusError> {
-        let is_answered = self.answers.iter().any(|(_, answer)| answer.is_some());
+        let is_answered =
+            self.answers.iter().any(|(_, it)| it.leader.is_some() || it.acceptor.is_some());
         match &self.stranger {
             _ if is_answered && self.membership.epoch.number >= self.config.epoch() => Ok(()),
             Some(words) => Err(StatusError::Stranger(words.clone())),

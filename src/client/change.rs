@@ -50,6 +50,7 @@ pub struct Change {
     member: MemberConfig,
     quorums: Option<Quorums>,
     is_forced: bool,
+    needs_spare: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,7 +93,7 @@ use ChangeError::{Invalid, Refused, Unfinished};
 
 impl Change {
     fn new(verb: Verb, member: MemberConfig) -> Self {
-        Change { verb, member, quorums: None, is_forced: false }
+        Change { verb, member, quorums: None, is_forced: false, needs_spare: true }
     }
 
     /// Adds a member that runs at these addresses, after [`Member::join`](crate::Member::join). A member that has one
@@ -169,6 +170,12 @@ impl Change {
     /// change is not released.
     pub fn forced(self) -> Self {
         Change { is_forced: true, ..self }
+    }
+
+    /// Makes the change even if the cluster survives no failure afterwards, as when three members become two. Unlike a
+    /// [forced](Self::forced) change, it is still refused if the cluster would stop.
+    pub fn without_spare(self) -> Self {
+        Change { needs_spare: false, ..self }
     }
 
     /// Makes the change. Returns once it is released, and the member takes part or may be switched off. `progress` is
@@ -406,7 +413,9 @@ impl Change {
     ) -> Result<&'c GossipMessage, ChangeError> {
         let (name, membership) = (&self.member.name, &census.membership);
         let role = format!("{name}/{}", kind.name());
-        let Some(answer) = census.at(address) else {
+        // The answer of the other kind of role explains why this one is missing.
+        let any_answer = || ROLE_KINDS.into_iter().find_map(|kind| census.at(address, kind));
+        let Some(answer) = census.at(address, kind).or_else(any_answer) else {
             let join = if self.verb == Verb::Move { "" } else { " --join" };
             let given = ROLE_KINDS.iter().filter_map(|kind| {
                 Some(format!(" --{} {}", kind.name(), kind.address(&self.member)?))
@@ -495,7 +504,9 @@ impl Change {
             format!(
                 "the change could not be released: most of the leaders must save the state. {advice}"
             )
-        } else if spare(next, is_ready) == Some(0) && spare(&census.membership, is_ready) > Some(0)
+        } else if self.needs_spare
+            && spare(next, is_ready) == Some(0)
+            && spare(&census.membership, is_ready) > Some(0)
         {
             format!(
                 "with {all}, the next failure would stop the cluster. Say --force if you want that"

@@ -191,6 +191,7 @@ impl KeyFile {
             !entry.is_valid(now) && own.is_none_or(|own| own.key.access < entry.key.access)
         };
         Keys {
+            is_certified: false,
             own: own.map(|own| own.key),
             has_lost_encrypted_key: self
                 .entries

@@ -13,7 +13,8 @@ use std::time::{Duration, SystemTime};
 
 use super::key_file::{KEY_FILE, KeyFile};
 use super::{ClusterConfig, MemberConfig};
-use crate::compat::{self, KeySource};
+use crate::compat::{self, GivenCertificates, KeySource};
+use crate::wire::certificates::Certificates;
 use crate::wire::keys::{Access, Keyring};
 
 const EVERY: Duration = Duration::from_millis(250);
@@ -56,6 +57,11 @@ impl KeySource {
             .then(|| format!("the configuration has key_file = {named:?}, which is not found"))
     }
 
+    fn certified_keys(&self) -> Option<Arc<Keyring>> {
+        let GivenCertificates(certificates) = self.certificates.clone()?;
+        Some(Arc::new(Keyring::certified(certificates)))
+    }
+
     fn in_folder(self, folder: &Path) -> Self {
         let folder =
             std::path::absolute(Path::new(".").join(folder)).unwrap_or_else(|_| folder.to_owned());
@@ -73,6 +79,16 @@ impl ClusterConfig {
     /// no key, and logs a warning.
     pub fn set_key_file(&mut self, path: &Path) {
         self.tell_of_keys(|source| source.given = Some(path.into()));
+    }
+
+    /// Makes members and clients prove themselves with these certificates, and read no key file. All members of the
+    /// cluster must do so. Whoever is admitted may do all that a member may: there are no readers or writers.
+    ///
+    /// The configuration's file does not have this setting. A member that has run with certificates does not start
+    /// without them, unless it finds a key file.
+    pub fn set_certificates(&mut self, certificates: Arc<dyn Certificates>) {
+        let given = GivenCertificates(certificates);
+        self.tell_of_keys(|source| source.certificates = Some(given.clone()));
     }
 
     pub(super) fn name_key_file(&mut self, path: &Path) {
@@ -137,6 +153,10 @@ impl ClusterConfig {
         if let Some(keyring) = all.get(source).and_then(Weak::upgrade) {
             return Ok(keyring);
         }
+        if let Some(keyring) = source.certified_keys() {
+            all.insert(source.clone(), Arc::downgrade(&keyring));
+            return Ok(keyring);
+        }
         if let Some(missing) = source.missing() {
             tracing::warn!(
                 event = "keys",
@@ -155,6 +175,11 @@ impl ClusterConfig {
     ) -> io::Result<Arc<Keyring>> {
         let (source, mark) =
             (self.member_key_source().in_folder(base), base.join(&member.data).join(HAD_KEYS));
+        if let Some(keyring) = source.certified_keys() {
+            // Without its folder, the member fails later, and says why.
+            let _ = File::create_new(&mark);
+            return Ok(keyring);
+        }
         let (name, path, missing) =
             (&member.name, source.path().unwrap_or_default(), source.missing());
         let had_keys = mark.exists() && !is_there(&path);

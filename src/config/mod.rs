@@ -74,7 +74,8 @@ pub struct MemberConfig {
     pub data: PathBuf,
     /// The address of the member's leader, if it has one.
     pub leader: Option<Address>,
-    /// The address of the member's acceptor, if it has one.
+    /// The address of the member's acceptor, if it has one. It may be that of the leader, if all members and their tools
+    /// run 0.1.4. The leader then gets its messages a little later, and none once the acceptor has failed.
     pub acceptor: Option<Address>,
     /// The IP address on which the member listens; `None` to listen on the addresses of its roles. With or without this
     /// setting, the member listens on the ports of its roles.
@@ -532,10 +533,14 @@ impl File<'_> {
             let name_ = self.name(name, "a member")?;
             self.once(&mut names, name_.clone(), name.span(), "a name")?;
             self.once(&mut folders, data.get_ref().clone(), data.span(), "a data directory")?;
+            let mut own = None;
             let mut address = |at: &Option<Spanned<String>>, place: &Option<u8>| {
                 let Some(at) = at else { return Ok(None) };
                 let address = self.address(at)?.with_place(place.map(u16::from));
-                self.once(&mut addresses, address.clone(), at.span(), "an address")?;
+                // The two roles of a member may share a port.
+                if own.replace(address.clone()).as_ref() != Some(&address) {
+                    self.once(&mut addresses, address.clone(), at.span(), "an address")?;
+                }
                 Ok(Some(address))
             };
             let (leader, acceptor) =

@@ -12,6 +12,7 @@ pub mod bell;
 pub mod buggify;
 pub mod counters;
 pub mod folder;
+pub mod histogram;
 pub mod panics;
 pub mod rate_limit;
 pub mod recent;

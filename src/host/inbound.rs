@@ -173,6 +173,19 @@ impl Inbound {
             out.reject(header.from, &(datagram.access, kind));
             return Ok(None);
         }
+        if datagram.access < Access::Member && is_closed_to(&opened, view) {
+            if self.warnings.allows(view.now) {
+                tracing::warn!(
+                    event = "keys",
+                    "{}: drops the requests of {}: the state machine admits no key of a {} now",
+                    view.me.name(),
+                    datagram.from,
+                    datagram.access.name()
+                );
+            }
+            out.reject(header.from, &(datagram.access, kind));
+            return Ok(None);
+        }
         let is_client = header.from == Party::Client;
         let is_behind = kind == Kind::Protocol && is_client && has_old_membership(&header, view);
         // `Party::Client` as the addressee means that the sender does not know who is at this address. Any leader or
@@ -339,6 +352,20 @@ impl Inbound {
             out.answer(address, Parcel::Notice(header.from, notice));
         }
         Content::Foreign(kind)
+    }
+}
+
+/// Returns true if the state machine [admits no clients](crate::StateMachine::admits_clients), and this frame would read
+/// or change its data. A leader serves only the log that it has applied, so one that is behind tells nothing later.
+fn is_closed_to(frame: &Opened<'_>, view: View<'_>) -> bool {
+    if view.leader().is_none_or(|leader| leader.executor().machine().admits_clients()) {
+        return false;
+    }
+    match frame.kind {
+        // A frame in fragments is checked again when it is whole.
+        Kind::Gossip | Kind::Fragment => false,
+        Kind::StatusRequest => matches!(frame.message(), Ok(StatusRequest::Log(_))),
+        _ => true,
     }
 }
 

@@ -146,6 +146,15 @@ impl<'a> Installation<'a> {
         Ok(())
     }
 
+    /// Prepares all roles, the leader first.
+    pub(super) fn prepare_all(
+        &self,
+        machine: &AnyStateMachine,
+        without: &BTreeSet<String>,
+    ) -> Result<Vec<(RoleKind, PreparedRole)>, StartError> {
+        self.roles().map(|(kind, _)| Ok((kind, self.prepare(kind, machine, without)?))).collect()
+    }
+
     /// Prepares a role with the state from its journal. The role applies commands to the state machine `machine`. The
     /// role does not wait for the members in `without`.
     pub fn prepare(

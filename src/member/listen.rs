@@ -2,16 +2,44 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use super::error::MemberError;
 use crate::config::{Address, ClusterConfig, MemberConfig};
-use crate::membership::party::RoleKind;
+use crate::membership::party::{ROLE_KINDS, RoleKind};
 use crate::net::udp::{Network, Udp};
 use crate::system::sockets;
+use crate::wire::keys::Keyring;
 
 impl ClusterConfig {
+    /// Opens the sockets of a member's roles, that of the leader first. Roles with the same address share one.
+    pub(super) fn bind_all(
+        &self,
+        member: &MemberConfig,
+        keys: &Arc<Keyring>,
+    ) -> Result<Vec<Udp>, MemberError> {
+        let bind = |kind: RoleKind, address| {
+            let role = format!("{}/{}", member.name, kind.name());
+            Ok(self.bind(member, kind, address)?.with_keys(keys, Some(role)))
+        };
+        if let Some(address) = &member.acceptor
+            && member.leader == member.acceptor
+        {
+            let mut of_acceptor: Udp = bind(RoleKind::Acceptor, address)?;
+            let of_leader = match of_acceptor.share_with_leader() {
+                Ok(of_leader) => of_leader,
+                Err(source) => {
+                    return Err(MemberError::Bind { address: of_acceptor.address(), source });
+                }
+            };
+            return Ok(vec![of_leader, of_acceptor]);
+        }
+        let roles = ROLE_KINDS.into_iter().filter_map(|kind| Some((kind, kind.address(member)?)));
+        roles.map(|(kind, address)| bind(kind, address)).collect()
+    }
+
     /// Opens the socket of a role.
-    pub(super) fn bind(
+    fn bind(
         &self,
         member: &MemberConfig,
         kind: RoleKind,

@@ -8,8 +8,9 @@ use self::Value::{Counter, FloatCounter, FloatGauge, Gauge, Seconds};
 use super::RunningRole;
 use super::run::Probe;
 use crate::env::Environment;
+use crate::env::histogram::Histogram;
 use crate::host::reporter::{Reporter, Series};
-use crate::host::telemetry::meter::{Histogram, Reading};
+use crate::host::telemetry::meter::Reading;
 use crate::membership::party::{Party, RoleKind};
 use crate::net::udp::Udp;
 use crate::status::{HealthState, LeaderStatus, RoleStatus, topic};
@@ -184,7 +185,7 @@ fn of_role(probe: &Probe) -> Option<Vec<MetricSample>> {
         all.push(sample("synod_key_expiry_timestamp_seconds", "When a key without a successor ends", Gauge(end.as_secs())));
     }
     let dropped = [
-        ("queue", counts.dropped),
+        ("queue", counts.dropped + socket.dropped_at_inlet()),
         ("share", reading.tally.beyond_share),
         ("overload", reading.tally.refused),
         ("buffer", socket.network().dropped.unwrap_or_default()),
@@ -204,6 +205,10 @@ fn of_role(probe: &Probe) -> Option<Vec<MetricSample>> {
     for finding in &reading.noticed.findings {
         let found = sample("synod_finding", "1 for each finding that the role or its application reports", Gauge(1));
         all.push(found.with("about", &finding.about).with("name", &finding.name).with("state", finding.state.name()));
+    }
+    if let Some(syncs) = &probe.snapshot_syncs {
+        let syncs = syncs.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        all.push(sample("synod_snapshot_sync_seconds", "Syncs of snapshots, which are written in parts", Seconds(syncs)));
     }
     all.extend(of_links(&socket, &reading.others));
     if let RoleStatus::Leader(leader) = &reading.role {

@@ -1,8 +1,10 @@
-//! A member of a cluster has a leader, an acceptor or both. Each role has its own socket and its own journal.
+//! A member of a cluster has a leader, an acceptor or both. Each role has its own journal, and its own
+//! socket unless both have the same address.
 
 mod alone;
 mod error;
 pub mod events;
+mod first_state;
 mod installation;
 mod listen;
 mod memory;
@@ -60,7 +62,7 @@ fn upgrade_delay(speaks: u8) -> Duration {
     if speaks == NEWEST_VERSION { Duration::from_secs(30) } else { Duration::ZERO }
 }
 
-/// A running member of a cluster. Each role of the member has its own socket, journal and threads.
+/// A running member of a cluster. Each role of the member has its own journal and threads.
 ///
 /// Dropping this value stops the member, as [`stop`](Member::stop) does. Dropping this value also waits until each role
 /// has handled all datagrams received so far, and until any running disk sync has ended. Once the member is dropped,
@@ -173,12 +175,11 @@ impl Member {
         let keys = config.member_keys(base, installation.member);
         let keys = keys.map_err(|error| MemberError::Unknown(error.to_string()))?;
         let (mut roles, mut events, news) = (Vec::new(), None, News::default());
+        let prepared = installation.prepare_all(machine, &conditions.without)?;
         // All sockets are open before any role starts, so that the roles receive each other's handshakes.
-        for (kind, address) in installation.roles() {
-            let mut prepared = installation.prepare(kind, machine, &conditions.without)?;
+        let sockets = config.bind_all(installation.member, &keys)?.into_iter().map(Arc::new);
+        for ((kind, mut prepared), socket) in prepared.into_iter().zip(sockets) {
             let role_name = format!("{name}/{}", kind.name());
-            let socket = config.bind(installation.member, kind, address)?;
-            let socket = Arc::new(socket.with_keys(&keys, Some(role_name.clone())));
             (prepared.role.me.speaks, prepared.role.services.bell) = (speaks, news.bell.clone());
             if let Some(gossip) = &mut prepared.role.services.gossip {
                 gossip.upgrade_delay = upgrade_delay(speaks);

@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use crate::compat::HostError;
 use crate::env::Environment;
 use crate::env::bell::Bell;
 use crate::env::counters::Counters;
+use crate::env::histogram::Histogram;
 use crate::env::threads::Native;
 use crate::host::Host;
 use crate::host::actor::HostedActor;
@@ -51,6 +52,8 @@ pub struct Probe {
     pub counters: Arc<Counters>,
     pub reading: LastReading,
     pub socket: Weak<Udp>,
+    /// `None` for an acceptor.
+    pub snapshot_syncs: Option<Arc<Mutex<Histogram>>>,
 }
 
 /// The reason why a role ended, and its last state.
@@ -88,6 +91,11 @@ pub fn run<A: HostedActor, S: Source>(
         counters: Arc::clone(&counters),
         reading: Arc::clone(&reading),
         socket: Arc::downgrade(&socket),
+        snapshot_syncs: role
+            .services
+            .leader
+            .as_ref()
+            .and_then(|it| it.snapshots.snapshotter.syncs()),
     };
     let bell = role.services.bell.clone();
     let keep_alive = Arc::clone(&role.services.keep_alive);
@@ -109,7 +117,7 @@ pub fn run<A: HostedActor, S: Source>(
         clock: clock.clone(),
     };
     let speaker = speaker.start(interval)?;
-    let quic_timer = QuicTimer::start(Arc::clone(&ear))?;
+    let quic_timer = if ear.is_owner() { Some(QuicTimer::start(Arc::clone(&ear))?) } else { None };
     let body = move || {
         let _alive = (alive, RingsAtEnd(bell));
         let _threads = (speaker, quic_timer);

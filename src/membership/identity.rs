@@ -43,6 +43,15 @@ impl ClusterId {
         Ok(ClusterId(SystemRandom.unique()?).with_first_version(NEWEST_VERSION))
     }
 
+    /// Derives an id from bytes that all founders have, for founders that cannot share a file. Clusters with the same id
+    /// and the same founders take each other's members for their own, so the bytes must differ between clusters.
+    pub fn derive(bytes: &[u8]) -> Self {
+        let hash = blake3::derive_key("synod cluster id", bytes);
+        let number = u128::from_be_bytes(hash.first_chunk().copied().unwrap_or_default());
+        // Founders that run different programs must get the same id, so this does not follow the newest version.
+        ClusterId(number).with_first_version(8)
+    }
+
     pub(crate) fn with_first_version(self, version: u8) -> Self {
         ClusterId(self.0 & !0xff_ffff_ffff | u128::from(VERSION_MARK) << 8 | u128::from(version))
     }

@@ -2,6 +2,7 @@
 
 mod connections;
 mod readable;
+mod shared;
 pub mod timer;
 mod traffic;
 
@@ -18,6 +19,7 @@ use socket2::{Domain, SockRef, Socket, Type};
 use stateright::actor::Id;
 
 use self::readable::ReadableClients;
+use self::shared::Reading;
 use self::timer::Alarm;
 use self::traffic::Traffic;
 use super::floods::Floods;
@@ -60,7 +62,7 @@ const LANE_TIMEOUT: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub struct Udp {
     socket: UdpSocket,
-    offload: Offload,
+    offload: Arc<Offload>,
     address: SocketAddr,
     /// The sockets that send to other members. Those of former members are closed when the next one is opened.
     outgoing: Mutex<BTreeMap<Party, Arc<Outgoing>>>,
@@ -73,13 +75,15 @@ pub struct Udp {
     has_warned: AtomicBool,
     /// The socket's read timeout.
     patience: Mutex<Duration>,
-    authenticator: Authenticator,
-    quic: Quic,
-    alarm: Alarm,
+    /// These three, and `offload`, belong to both roles if the socket is [shared].
+    authenticator: Arc<Authenticator>,
+    quic: Arc<Quic>,
+    alarm: Arc<Alarm>,
     floods: Floods,
     readable_clients: Mutex<ReadableClients>,
     /// The limits for refusals that the socket sends, and for warnings about keys.
     limits: Mutex<(RateLimit, RateLimit)>,
+    reading: Reading,
     /// The numbers of datagrams that the authenticator has dropped.
     pub unauthenticated: Counter,
     pub replayed: Counter,
@@ -126,6 +130,10 @@ fn is_everywhere(address: SocketAddr) -> bool {
     address.ip() == IpAddr::V6(Ipv6Addr::UNSPECIFIED)
 }
 
+fn rate_limits() -> (RateLimit, RateLimit) {
+    (RateLimit::new(10, Duration::from_secs(1)), RateLimit::new(1, Duration::from_secs(10)))
+}
+
 impl Udp {
     /// Binds a socket to an address. With port 0, the operating system chooses a port. On a loopback address, datagrams
     /// have at most [`loopback_path`] bytes, and otherwise at most [`PATH`] bytes.
@@ -152,10 +160,7 @@ impl Udp {
         socket.set_read_timeout(Some(TIMEOUT))?;
         let (address, addresses) = (socket.local_addr()?, Addresses::default());
         addresses.keep(address);
-        let limits = (
-            RateLimit::new(10, Duration::from_secs(1)),
-            RateLimit::new(1, Duration::from_secs(10)),
-        );
+        let name = SystemRandom.unique()? as u64;
         let (outgoing, has_warned) = (Mutex::default(), AtomicBool::new(false));
         let quic = Quic::new(quic::Settings {
             keyring: Arc::default(),
@@ -166,7 +171,7 @@ impl Udp {
         });
         Ok(Udp {
             socket,
-            offload,
+            offload: Arc::new(offload),
             address,
             outgoing,
             addresses,
@@ -174,12 +179,13 @@ impl Udp {
             buffer,
             has_warned,
             patience: Mutex::new(TIMEOUT),
-            authenticator: Authenticator::new(Arc::default(), SystemRandom.unique()? as u64, false),
-            quic,
-            alarm: Alarm::default(),
+            authenticator: Arc::new(Authenticator::new(Arc::default(), name, false)),
+            quic: Arc::new(quic),
+            alarm: Arc::default(),
             floods: Floods::new(buffer),
             readable_clients: Mutex::default(),
-            limits: Mutex::new(limits),
+            limits: Mutex::new(rate_limits()),
+            reading: Reading::Alone,
             unauthenticated: Counter::default(),
             replayed: Counter::default(),
             unconnected: Counter::default(),
@@ -197,15 +203,17 @@ impl Udp {
 
     /// Gives the socket its keys. `role` is the name of the member's role that listens here; `None` for a client.
     pub fn with_keys(mut self, keyring: &Arc<Keyring>, role: Option<String>) -> Self {
-        self.authenticator.keyring = Arc::clone(keyring);
-        self.authenticator.is_member = role.is_some();
+        let name = self.authenticator.name();
+        self.authenticator =
+            Arc::new(Authenticator::new(Arc::clone(keyring), name, role.is_some()));
         if role.is_some()
             && let Err(error) = SockRef::from(&self.socket).set_send_buffer_size(MEMBER_SEND_BUFFER)
         {
             tracing::debug!(%error, "cannot enlarge the send buffer");
         }
         let keyring = Arc::clone(keyring);
-        self.quic = Quic::new(quic::Settings { keyring, role, ..self.quic.settings().clone() });
+        self.quic =
+            Arc::new(Quic::new(quic::Settings { keyring, role, ..self.quic.settings().clone() }));
         self
     }
 
@@ -234,6 +242,9 @@ impl Udp {
     /// Waits for a datagram until the time `until`, and writes it to the start of `buffer`.
     pub fn receive_by(&self, buffer: &mut [u8], until: Instant) -> io::Result<Received> {
         let left = until.saturating_duration_since(SystemClock.now());
+        if let Some(inlet) = self.inlet() {
+            return Ok(inlet.wait(left));
+        }
         // With a timeout of zero, the socket would wait forever.
         self.set_patience(left.max(Duration::from_millis(1)))?;
         self.receive(buffer)
@@ -414,6 +425,20 @@ impl Udp {
         self.send_through(socket, offload, key, address, frame)
     }
 
+    fn admit_datagrams(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
+        let mut has_packets = false;
+        for (from, bytes) in received.datagrams(buffer) {
+            if self.quic.takes(bytes) {
+                has_packets = true;
+            } else {
+                frames.extend(self.admit_plain(from, bytes));
+            }
+        }
+        if has_packets {
+            self.admit_packets(received, buffer, frames);
+        }
+    }
+
     /// Returns the frame of a plain datagram, if it is let in.
     fn admit_plain(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
         let opened = self.authenticator.open(canonical(from), bytes);
@@ -464,6 +489,11 @@ impl Udp {
         if limits.1.allows(now) {
             let words = match is_refusal {
                 true => self.keyring().read().refused_by(from),
+                false if self.keyring().read().is_certified => {
+                    format!(
+                        "{from} has shown no certificate of a member; its datagrams are dropped"
+                    )
+                }
                 false => format!(
                     "{from} sends datagrams without a key that is valid here; they are dropped"
                 ),
@@ -560,7 +590,8 @@ impl Udp {
     }
 
     pub fn network(&self) -> Network {
-        let (buffer, dropped) = (self.buffer, dropped(&self.socket));
+        let buffer = self.buffer;
+        let dropped = if self.is_owner() { dropped(&self.socket) } else { Some(0) };
         let together = self.offload.together();
         Network { datagram: self.path, together, buffer_wanted: RECEIVE_BUFFER, buffer, dropped }
     }
@@ -568,6 +599,9 @@ impl Udp {
 
 impl Source for Udp {
     fn receive(&self, buffer: &mut [u8]) -> io::Result<Received> {
+        if let Some(inlet) = self.inlet() {
+            return Ok(inlet.wait(TIMEOUT));
+        }
         if self.floods.have_turn(|| self.has_more()) {
             if let Some(received) = self.floods.receive(buffer, SystemClock.now()) {
                 return Ok(received);
@@ -582,16 +616,13 @@ impl Source for Udp {
 
     fn admit(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
         let earlier = frames.len();
-        let mut has_packets = false;
-        for (from, bytes) in received.datagrams(buffer) {
-            if self.quic.takes(bytes) {
-                has_packets = true;
-            } else {
-                frames.extend(self.admit_plain(from, bytes));
+        match &self.reading {
+            Reading::Alone => self.admit_datagrams(received, buffer, frames),
+            Reading::ForBoth(inlet) => {
+                self.admit_datagrams(received, buffer, frames);
+                inlet.divert(frames, earlier);
             }
-        }
-        if has_packets {
-            self.admit_packets(received, buffer, frames);
+            Reading::Through(inlet) => inlet.take(frames),
         }
         if self.authenticator.is_member {
             self.traffic.count_received(frames.split_at(earlier).1);
@@ -599,13 +630,19 @@ impl Source for Udp {
     }
 
     fn has_more(&self) -> bool {
-        sockets::has_datagram(&self.socket)
+        match self.inlet() {
+            Some(inlet) => inlet.has_frames(),
+            None => sockets::has_datagram(&self.socket),
+        }
     }
 
     /// Wakes the waiting thread by sending an empty datagram to the socket itself. If the empty datagram is lost, the
     /// waiting thread still checks after [`TIMEOUT`] whether it must stop. A longer wait needs a
     /// [`Waiter`](super::waiter::Waiter).
     fn wake(&self) {
+        if let Some(inlet) = self.inlet() {
+            return inlet.wake();
+        }
         let local: IpAddr = match self.address.ip() {
             IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
             // Many containers have no `::1`, and such a socket has both versions of IP.
@@ -993,8 +1030,9 @@ mod tests {
     #[cfg(target_os = "linux")]
     fn a_flood_at_a_second_address_gets_a_lane_whose_drops_are_counted() {
         for everywhere in ["0.0.0.0:0", "[::]:0"] {
-            let mut member = Udp::bind(everywhere.parse().unwrap()).unwrap();
-            (member.authenticator.is_member, member.floods) = (true, Floods::new(8192));
+            let member = Udp::bind(everywhere.parse().unwrap()).unwrap();
+            let mut member = member.with_keys(&Arc::default(), Some("n1/leader".to_owned()));
+            member.floods = Floods::new(8192);
             let flood = UdpSocket::bind("127.0.0.1:0").unwrap();
             let to = SocketAddr::from(([127, 0, 0, 2], member.address().port()));
             let burst = || (0..100).for_each(|_| assert!(flood.send_to(&[0; 100], to).is_ok()));

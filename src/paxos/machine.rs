@@ -279,6 +279,15 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
         defaults::note(Method::MayGrow);
         true
     }
+
+    /// Whether the keys of readers and writers may be used in this state. If not, they get only the status, and their
+    /// commands, reads, and requests for the log or a backup are dropped. A program with users of its own needs that:
+    /// the log has all their data. This method must be fast.
+    ///
+    /// Each leader decides by its own state. It may still take a command that has arrived before the change.
+    fn admits_clients(&self) -> bool {
+        true
+    }
 }
 
 /// The place and the time of a command.

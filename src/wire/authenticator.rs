@@ -79,6 +79,10 @@ impl Authenticator {
         }
     }
 
+    pub fn name(&self) -> u64 {
+        self.name
+    }
+
     fn memory(&self) -> MutexGuard<'_, Memory> {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -9,6 +9,7 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
+use super::certificates::Certificates;
 use super::gossip::GossipMessage;
 use super::{Kind, Opened, requests};
 use crate::membership::party::Party;
@@ -134,6 +135,8 @@ pub struct Keys {
     pub has_lost_encrypted_key: bool,
     /// When the first key expires that has no successor.
     pub expires: Option<SystemTime>,
+    /// True if the only key stands for all admitted [`Certificates`].
+    pub is_certified: bool,
 }
 
 impl Keys {
@@ -157,6 +160,9 @@ impl Keys {
     /// Says why a member drops the datagrams of this process, and what to do.
     pub fn refused_by(&self, member: SocketAddr) -> String {
         match (self.own_in_words(), &self.own_name) {
+            _ if self.is_certified => format!(
+                "the handshake with {member} has failed: one side does not admit the other's certificate, or has none"
+            ),
             (Some(key), _) if self.own.is_some_and(|own| own.is_encrypted) => format!(
                 "{member} does not accept {key}: it was removed or replaced there, has expired, or is of another \
                  cluster. Compare `synod auth list` on both machines. An encrypted key also needs synod 0.1.4 there"
@@ -181,9 +187,34 @@ pub struct Keyring {
     keys: RwLock<Keys>,
     /// The last member that has said that it does not accept these keys. Anybody can forge that, so it only explains.
     refuser: Mutex<Option<SocketAddr>>,
+    certificates: Option<Arc<dyn Certificates>>,
 }
 
 impl Keyring {
+    /// Returns a ring with one key, which no other process has. A connection gets it if its certificate is admitted.
+    pub fn certified(certificates: Arc<dyn Certificates>) -> Self {
+        // The next process of this member needs the same secret, to reset the connections of this one.
+        let (_, private_key) = certificates.own(false);
+        let secret = blake3::derive_key("synod 8 key of a certificate", &private_key);
+        let key = Key { is_encrypted: true, ..Key::new(secret, Access::Member) };
+        let keys = Keys {
+            valid: vec![key],
+            own: Some(key),
+            is_required: true,
+            is_certified: true,
+            ..Keys::default()
+        };
+        Keyring {
+            keys: RwLock::new(keys),
+            refuser: Mutex::default(),
+            certificates: Some(certificates),
+        }
+    }
+
+    pub fn certificates(&self) -> Option<&Arc<dyn Certificates>> {
+        self.certificates.as_ref()
+    }
+
     pub fn read(&self) -> RwLockReadGuard<'_, Keys> {
         self.keys.read().unwrap_or_else(PoisonError::into_inner)
     }

@@ -28,6 +28,7 @@
 //! counted, and all sizes in it have limits.
 
 pub mod authenticator;
+pub mod certificates;
 pub mod datagram;
 pub mod fragments;
 pub mod gossip;
@@ -387,6 +388,11 @@ impl OpenedDatagram {
 /// The sender that a frame claims to have. Nothing is checked.
 pub(crate) fn sender(bytes: &[u8]) -> Option<Party> {
     Party::decode(*bytes.get(PREFIX + DIGEST..)?.first_chunk()?)
+}
+
+/// The addressee that a frame names. Nothing is checked.
+pub(crate) fn addressee(bytes: &[u8]) -> Option<Party> {
+    Party::decode(*bytes.get(PREFIX + DIGEST + PARTY..)?.first_chunk()?)
 }
 
 /// Checks the checksum of a frame, and decodes the header. The messages in the frame are decoded later.

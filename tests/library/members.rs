@@ -93,6 +93,43 @@ fn a_machine_sees_the_same_place_and_time_after_a_restart() {
     }
 }
 
+/// With keys, the roles of the lone founder reach each other by a connection of their socket to itself.
+#[test]
+fn members_whose_roles_share_a_port_grow_from_one_to_three() {
+    for has_keys in [false, true] {
+        let ports = three_members("ports").members.into_iter();
+        let members: Vec<_> =
+            ports.map(|it| crate::MemberConfig { acceptor: it.leader.clone(), ..it }).collect();
+        let port = members[0].leader.as_ref().unwrap().port();
+        let file = crate::ClusterConfig::sample_at("shared", 1, || port).unwrap();
+        let mut config: crate::ClusterConfig = file.parse().unwrap();
+        let keys = Temporary::new("shared-keys");
+        if has_keys {
+            crate::config::key_file::KeyFile::draw(None)
+                .unwrap()
+                .write(&keys.join("keys"))
+                .unwrap();
+            config.set_key_file(&keys.join("keys"));
+        }
+        let mut cluster = Cluster::start_with(config, KvStore::default());
+        for member in &members[1..] {
+            let own = cluster.config.with_member(member.clone()).unwrap();
+            Member::join(&own, &cluster.folder, &member.name).unwrap();
+            cluster.members.push(
+                Member::start(&own, &cluster.folder, &member.name, &cluster.machine).unwrap(),
+            );
+            cluster.config =
+                Change::add(member).apply(&cluster.config, WITHIN, |_| {}).unwrap().config;
+        }
+        let found = StatusClient::new(&cluster.config).unwrap().status(WITHIN).unwrap();
+        assert_eq!(found.iter().flatten().count(), 6);
+        Change::remove("n1").without_spare().apply(&cluster.config, WITHIN, |_| {}).unwrap();
+        let put = KvCommand::Put { key: b"a".to_vec(), value: Vec::new() }.encode().unwrap();
+        let outcome = Client::new(&cluster.config).unwrap().propose(&put, WITHIN).unwrap();
+        assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
+    }
+}
+
 #[test]
 fn a_program_adds_and_removes_members_and_hears_of_it() {
     let mut cluster = Cluster::start("events", Touchy::new(|_| false));

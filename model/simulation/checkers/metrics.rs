@@ -5,7 +5,8 @@ use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use super::ledger::Ledger;
-use crate::host::telemetry::meter::{Histogram, Reading};
+use crate::env::histogram::Histogram;
+use crate::host::telemetry::meter::Reading;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::endpoint::Place;
 use crate::model::simulation::cluster::turn::Turn;

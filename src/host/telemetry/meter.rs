@@ -6,10 +6,11 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use stateright::actor::Id;
 
+use crate::env::histogram::Histogram;
 use crate::host::outbox::Tally;
 use crate::host::view::View;
 use crate::membership::party::Party;
@@ -54,34 +55,8 @@ pub struct Totals {
 
 impl Totals {
     pub(super) fn work(&self) -> Work {
-        let Histogram { counts, seconds } = &self.commits;
-        Work { reads: self.reads, commits: counts.iter().sum(), commit_us: (seconds * 1e6) as u64 }
-    }
-}
-
-/// A histogram of durations. The upper bounds of its buckets double from 125 microseconds to about
-/// 8 seconds, and one more bucket takes all longer durations.
-#[derive(Clone, Debug, Default)]
-pub struct Histogram {
-    counts: [u64; 18],
-    /// The sum of all recorded durations.
-    pub seconds: f64,
-}
-
-impl Histogram {
-    /// Records `times` events, each of which lasted for `took`.
-    pub(super) fn add(&mut self, took: Duration, times: u64) {
-        let bucket = took.as_micros().div_ceil(125).next_power_of_two().ilog2().min(17);
-        if let Some(count) = self.counts.get_mut(bucket as usize) {
-            *count += times;
-        }
-        self.seconds += took.as_secs_f64() * times as f64;
-    }
-
-    /// Returns the upper bound in seconds and the count of each bucket. The last bound is infinite.
-    pub fn buckets(&self) -> Vec<(f64, u64)> {
-        let bounds = (0..17).map(|bucket| f64::from(125 << bucket) / 1e6);
-        bounds.chain([f64::INFINITY]).zip(self.counts).collect()
+        let commit_us = (self.commits.seconds * 1e6) as u64;
+        Work { reads: self.reads, commits: self.commits.count(), commit_us }
     }
 }
 

@@ -30,7 +30,6 @@ use std::time::Instant;
 
 use self::door::{Door, GLANCE};
 use self::mailbox::Mailbox;
-#[cfg(feature = "full")]
 pub(crate) use self::queue::Queue;
 use self::source::Reader;
 pub use self::source::{Received, Source};

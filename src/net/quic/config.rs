@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quinn_proto::crypto::rustls::QuicServerConfig;
 use quinn_proto::{
     AckFrequencyConfig, Endpoint, EndpointConfig, ServerConfig, TransportConfig, VarInt,
 };
@@ -126,11 +127,15 @@ impl Settings {
             .rng_seed(Some(self.derive("synod 8 endpoint")));
         let mut server = None;
         if self.role.is_some() {
-            let mut config = ServerConfig::with_crypto(Arc::new(identities.server_config()?));
-            // While a handshake waits for its turn, further packets only repeat the first.
-            config.transport_config(self.transport()).migration(false).incoming_buffer_size(0);
-            server = Some(Arc::new(config));
+            server = Some(self.server(identities.server_config()?));
         }
         Ok(Endpoint::new(Arc::new(config), server, false, None))
+    }
+
+    pub(super) fn server(&self, crypto: QuicServerConfig) -> Arc<ServerConfig> {
+        let mut config = ServerConfig::with_crypto(Arc::new(crypto));
+        // While a handshake waits for its turn, further packets only repeat the first.
+        config.transport_config(self.transport()).migration(false).incoming_buffer_size(0);
+        Arc::new(config)
     }
 }

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quinn_proto::Side;
@@ -26,6 +27,7 @@ use rustls::{
     SignatureScheme,
 };
 
+use super::x509::X509;
 use crate::wire::keys::{Key, Keyring};
 
 /// The name of the application protocol.
@@ -66,15 +68,23 @@ pub(super) struct Identities {
     provider: Arc<CryptoProvider>,
     /// The key pairs by their seeds. Without them, each handshake would derive a pair for each key of the file.
     pairs: Mutex<BTreeMap<[u8; 32], Arc<CertifiedKey>>>,
+    /// Takes the place of all these, if members know each other by certificates.
+    x509: Option<X509>,
 }
 
 impl Identities {
     pub(super) fn new(keyring: Arc<Keyring>) -> Arc<Self> {
-        Arc::new(Identities { keyring, provider: Arc::new(provider()), pairs: Mutex::default() })
+        let provider = Arc::new(provider());
+        let certificates = keyring.certificates().cloned();
+        let x509 = certificates.map(|certificates| X509::new(certificates, Arc::clone(&provider)));
+        Arc::new(Identities { keyring, provider, pairs: Mutex::default(), x509 })
     }
 
     /// Returns the settings for dialling with this key.
-    pub(super) fn client_config(&self, key: &Key) -> io::Result<QuicClientConfig> {
+    pub(super) fn client_config(&self, key: &Key, to: SocketAddr) -> io::Result<QuicClientConfig> {
+        if let Some(x509) = &self.x509 {
+            return x509.client_config(to);
+        }
         let own = self.pair(key, Side::Client).map_err(io::Error::other)?;
         let server = self.pair(key, Side::Server).map_err(io::Error::other)?;
         let verifier = ExpectedServer { pair: server, provider: Arc::clone(&self.provider) };
@@ -102,9 +112,21 @@ impl Identities {
         config.try_into().map_err(io::Error::other)
     }
 
+    /// Returns the settings for accepting this peer; `None` if they are the [usual ones](Self::server_config).
+    pub(super) fn server_config_for(
+        &self,
+        peer: SocketAddr,
+    ) -> io::Result<Option<QuicServerConfig>> {
+        self.x509.as_ref().map(|x509| x509.server_config(peer)).transpose()
+    }
+
     /// Returns the key that the dialling side of a finished handshake has proved, if it is still valid.
     pub(super) fn key_of_client(&self, session: &dyn Session) -> Option<Key> {
         let chain = session.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
+        if self.x509.is_some() {
+            // The handshake has checked the chain.
+            return self.keyring.read().own;
+        }
         self.key_with_public(chain.first()?)
     }
 

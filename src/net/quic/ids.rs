@@ -90,6 +90,15 @@ impl ConnectionIds {
         }
     }
 
+    /// Draws the first id of a dial. Its tag is wrong, or a socket that dials itself would take the dial for a late packet.
+    pub(super) fn generate_first(&mut self) -> ConnectionId {
+        let mut id = self.generate_cid();
+        if let Some(last) = id.last_mut() {
+            *last = !*last;
+        }
+        id
+    }
+
     fn with_tag(&self, random: [u8; RANDOM_BYTES]) -> ConnectionId {
         let mut id = [0; ID_BYTES];
         let (head, tag) = id.split_at_mut(RANDOM_BYTES);

@@ -11,7 +11,7 @@
 //! | [`acknowledgements`] | when a connection acknowledges packets |
 //! | [`queue`] | the frames that wait for a peer |
 //! | [`initials`], [`handshakes`], [`accepted`] | the limits for those who dial this socket |
-//! | [`crypto`], [`ids`], [`config`] | identities, connection ids, and settings |
+//! | [`crypto`], [`x509`], [`ids`], [`config`] | identities, connection ids, and settings |
 //!
 //! **Architecture invariant: this folder does no IO, and has no clock or thread.** So the simulator runs it. A seed fixes
 //! the times and the sizes of its packets, but not their bytes.
@@ -27,6 +27,7 @@ mod ids;
 mod initials;
 mod queue;
 mod streams;
+mod x509;
 
 use std::fmt;
 use std::io;

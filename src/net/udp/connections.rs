@@ -91,6 +91,8 @@ impl Output for &Udp {
 
 impl Drop for Udp {
     fn drop(&mut self) {
-        self.quic.if_started(|connections| connections.close(SystemClock.now(), &mut &*self));
+        if self.is_owner() {
+            self.quic.if_started(|connections| connections.close(SystemClock.now(), &mut &*self));
+        }
     }
 }

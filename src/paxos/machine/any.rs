@@ -61,6 +61,9 @@ pub trait Object: Send + Sync {
     fn upgrade(&mut self, version: u32);
     fn footprint(&self) -> u64;
     fn may_grow(&self, command: &[u8]) -> bool;
+    fn admits_clients(&self) -> bool {
+        true
+    }
     fn elected(&self, member: &str) -> Option<Vec<u8>>;
     fn largest_command(&self) -> usize;
     fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, String>;
@@ -143,6 +146,10 @@ impl<M: StateMachine> Object for M {
 
     fn may_grow(&self, command: &[u8]) -> bool {
         StateMachine::may_grow(self, command)
+    }
+
+    fn admits_clients(&self) -> bool {
+        StateMachine::admits_clients(self)
     }
 
     fn elected(&self, member: &str) -> Option<Vec<u8>> {
@@ -263,6 +270,10 @@ impl AnyStateMachine {
     pub(crate) fn elected(&self, member: &str) -> Option<Vec<u8>> {
         let command = ask(|| self.object.elected(member));
         command.ok()?.filter(|command| command.len() <= MAX_COMMAND)
+    }
+
+    pub(crate) fn admits_clients(&self) -> bool {
+        ask(|| self.object.admits_clients()).unwrap_or(false)
     }
 
     pub(crate) fn largest_command(&self) -> usize {

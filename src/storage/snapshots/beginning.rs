@@ -15,8 +15,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::Origin;
 use super::snapshot_dir::{Observer, SnapshotError, SnapshotFile, Stored};
-use crate::membership::identity::StateDigest;
+use crate::machine::Machine;
+use crate::membership::identity::{ClusterId, ClusterIdentity, StateDigest};
 use crate::paxos::learner::Learner;
 use crate::paxos::{AnyStateMachine, Command, Decree, Instance, Retention, Snapshot};
 use crate::storage::history_hash::Chain;
@@ -90,6 +92,34 @@ impl SnapshotFile {
 }
 
 impl Stored {
+    /// Returns a state that no cluster has had, in its newest version, and the identity for its file. A new cluster takes
+    /// only `machine` from that identity.
+    pub(crate) fn foreign(
+        machine: AnyStateMachine,
+        program: Option<&str>,
+    ) -> (Self, ClusterIdentity) {
+        let cluster = ClusterIdentity {
+            id: ClusterId(0),
+            name: "foreign".to_owned(),
+            machine: Machine::Kv.to_string(),
+            lease: 0,
+            reply_bytes: 0,
+            quorums: (0, 0),
+            members: Vec::new(),
+            begins: None,
+        };
+        let cluster = Origin::of(&cluster, &machine, program).added_to(&cluster);
+        let newest = machine.version();
+        let snapshot = Snapshot {
+            until: BEGINNING,
+            applied: 0,
+            sessions: Default::default(),
+            machine: Arc::new(machine.with_active(newest)),
+            epoch: Default::default(),
+        };
+        (Stored { snapshot: Arc::new(snapshot), chain: Chain::default() }, cluster)
+    }
+
     /// Returns more revisions than the cluster can have had after this state, at this time since 1970. As with instances,
     /// that is the margin, and one for each microsecond. So a later recovery from the same disk goes on higher.
     pub(crate) fn max_later_revisions(&self, now: Duration) -> u64 {
@@ -115,7 +145,6 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     use super::*;
-    use crate::membership::identity::{ClusterId, ClusterIdentity};
     use crate::paxos::executor::Sessions;
     use crate::storage::disk_machine::DiskError;
     use crate::tests::common::Temporary;

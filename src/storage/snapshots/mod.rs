@@ -33,7 +33,7 @@ mod snapshot_dir;
 mod transfer;
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
@@ -62,6 +62,7 @@ pub use self::transfer::{Fetch, Transfer};
 use self::transfer::{MOST, PIECE_SIZE};
 use super::history_hash::Chain;
 use crate::env::buggify::{Limit, Site};
+use crate::env::histogram::Histogram;
 use crate::membership::party::Party;
 use crate::paxos::spans::Spans;
 use crate::paxos::{Block, Instance, Invariants, Snapshot, holds};
@@ -99,6 +100,11 @@ pub struct Snapshotter {
 impl Snapshotter {
     pub fn new(dir: SnapshotDir) -> Self {
         Snapshotter { dir: Some(dir), ..Snapshotter::default() }
+    }
+
+    /// Returns the times of the syncs so far, and of all later ones.
+    pub fn syncs(&self) -> Option<Arc<Mutex<Histogram>>> {
+        Some(Arc::clone(&self.dir.as_ref()?.syncs))
     }
 
     /// Tells the snapshotter which snapshot the leader has found at its start.

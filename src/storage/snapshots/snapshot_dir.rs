@@ -32,6 +32,7 @@ use crate::codec::{self, DecodeError};
 use crate::env::Environment;
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::{Directory, Folder, Medium, UNFINISHED};
+use crate::env::histogram::Histogram;
 use crate::env::panics::holding_panics;
 use crate::membership::identity::{ClusterIdentity, NoIdentity, StateDigest};
 use crate::paxos::executor::Sessions;
@@ -133,6 +134,8 @@ pub struct SnapshotDir {
     program: Option<Arc<String>>,
     /// The time of the last request for each file that was fetched lately. All clones share these times.
     requests: Arc<Mutex<BTreeMap<String, Instant>>>,
+    /// How long the syncs of written snapshots have taken. All clones share these times too.
+    pub(super) syncs: Arc<Mutex<Histogram>>,
 }
 
 impl SnapshotDir {
@@ -146,7 +149,15 @@ impl SnapshotDir {
     ) -> Self {
         let (environment, machine) = (environment.clone(), Arc::new(OnDisk::prototype(machine)));
         let (path, cluster) = (path.to_owned(), Arc::clone(cluster));
-        SnapshotDir { environment, path, cluster, machine, program: None, requests: Arc::default() }
+        SnapshotDir {
+            environment,
+            path,
+            cluster,
+            machine,
+            program: None,
+            requests: Arc::default(),
+            syncs: Arc::default(),
+        }
     }
 
     /// Lets backups name the program that has saved them.
@@ -503,15 +514,23 @@ impl SnapshotDir {
                 (at, unsynced) = (at + piece.len(), unsynced + piece.len());
                 progress.map_or(Ok(()), |progress| progress.add(piece.len()))?;
                 if unsynced >= max_unsynced {
-                    file.sync()?;
+                    self.timed(|| file.sync())?;
                     self.environment.rest(since, rest);
                     (unsynced, since) = (0, self.environment.now());
                 }
             }
             Ok(())
         });
-        let written = written.and_then(|()| file.sync());
+        let written = written.and_then(|()| self.timed(|| file.sync()));
         written.inspect_err(|_| self.remove(form, until))
+    }
+
+    fn timed(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let began = self.environment.now();
+        let synced = sync();
+        let took = self.environment.now().saturating_duration_since(began);
+        self.syncs.lock().unwrap_or_else(PoisonError::into_inner).add(took, 1);
+        synced
     }
 }
 

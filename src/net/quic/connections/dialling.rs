@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quinn_proto::{ClientConfig, ConnectionHandle, ConnectionIdGenerator};
+use quinn_proto::{ClientConfig, ConnectionHandle};
 use smallvec::SmallVec;
 
 use super::{Connections, MAX_PER_PEER, Peer};
@@ -66,8 +66,8 @@ impl Connections {
         now: Instant,
         output: &mut dyn Output,
     ) -> io::Result<()> {
-        let first_id = self.first_ids.generate_cid();
-        let mut config = ClientConfig::new(Arc::new(self.identities.client_config(&key)?));
+        let first_id = self.first_ids.generate_first();
+        let mut config = ClientConfig::new(Arc::new(self.identities.client_config(&key, address)?));
         config.transport_config(Arc::clone(&self.transport));
         config.initial_dst_cid_provider(Arc::new(move || first_id));
         let connected = self.endpoint.connect(now, config, address, &server_name(&key));

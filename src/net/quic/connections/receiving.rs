@@ -110,8 +110,16 @@ impl Connections {
         let from = incoming.remote_address();
         let rank = *incoming.orig_dst_cid();
         let is_one_of_many = incoming.remote_address_validated();
+        let server = match self.identities.server_config_for(from) {
+            Ok(crypto) => crypto.map(|crypto| self.settings.server(crypto)),
+            Err(error) => {
+                tracing::debug!(%error, %from, "cannot accept a connection");
+                self.endpoint.ignore(incoming);
+                return output.report(from, Event::Dropped);
+            }
+        };
         self.buffer.clear();
-        match self.endpoint.accept(incoming, now, &mut self.buffer, None) {
+        match self.endpoint.accept(incoming, now, &mut self.buffer, server) {
             Ok((handle, quic)) => {
                 let has_hello = quic.crypto_session().handshake_data().is_some();
                 let mut connection = Connection::new(quic, None, rank, now);

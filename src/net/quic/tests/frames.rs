@@ -19,6 +19,17 @@ fn answers_carry_the_acknowledgements_even_if_both_sides_have_dialled_at_once() 
     }
 }
 
+/// The two roles of a member may share a socket.
+#[test]
+fn a_socket_reaches_itself() {
+    let mut network = Network::new();
+    let member = network.member(1);
+    assert!(network.time_to_reach(member, member) <= 30 * MILLI);
+    network.send(member, member, &[7; 50_000]);
+    network.pass(100 * MILLI);
+    assert_eq!(network.frames(member), [[7; 50_000]]);
+}
+
 #[test]
 fn a_late_answer_carries_the_acknowledgement_of_a_question_of_several_packets() {
     let mut network = Network { is_busy: true, ..Network::new() };

@@ -1,0 +1,22 @@
+//! Lets members know each other by X.509 certificates, in place of secret keys.
+
+use std::fmt::Debug;
+use std::net::IpAddr;
+use std::panic::RefUnwindSafe;
+
+/// The certificates with which a process proves that it is a member, and its rules for those of others.
+///
+/// Give them to [`ClusterConfig::set_certificates`](crate::ClusterConfig::set_certificates). synod checks in a handshake of
+/// TLS 1.3 that a peer has the private key of its certificate. All else is up to [`admits`](Self::admits).
+///
+/// Both methods are called for each handshake, so certificates can be renewed while a member runs. Open connections are
+/// not checked again. The member's heartbeats wait meanwhile, so the methods must not read files or look up names.
+pub trait Certificates: Debug + Send + Sync + RefUnwindSafe {
+    /// Returns this process's chain of certificates, which begins with its own, and the private key of that one. All are
+    /// in DER. `is_client` is true if this process opens the connection.
+    fn own(&self, is_client: bool) -> (Vec<Vec<u8>>, Vec<u8>);
+
+    /// Returns true if the holder of this chain, at this address, may do all that a member may. `is_client` is true if
+    /// the holder opens the connection.
+    fn admits(&self, chain: &[&[u8]], address: IpAddr, is_client: bool) -> bool;
+}
