@@ -12,6 +12,7 @@ use crate::http::{Audience, STOP_TIME, Server};
 use crate::listeners::{self, Listener};
 use crate::metrics::Metrics;
 use crate::options::Options;
+use crate::peers::Peers;
 use crate::socket::Listening;
 use crate::tls::Acceptor;
 use crate::url::{ListenUrl, Url};
@@ -22,6 +23,8 @@ pub struct Endpoint {
     options: Options,
     retention: Option<Retention>,
     tls: Option<Arc<Acceptor>>,
+    /// With the sockets at which they reach this member over TCP.
+    peers: Option<(Arc<Peers>, Vec<Listener>)>,
     stopper: Stopper,
     started_at: SystemTime,
 }
@@ -51,9 +54,14 @@ impl Endpoint {
             tls: options.tls()?.map(Acceptor::new).transpose()?.map(Arc::new),
             retention: options.retention()?,
             options,
+            peers: None,
             stopper: Stopper::default(),
             started_at: SystemTime::now(),
         })
+    }
+
+    pub fn set_peers(&mut self, peers: Peers, listeners: Vec<Listener>) {
+        self.peers = Some((Arc::new(peers), listeners));
     }
 
     pub fn stopper(&self) -> Stopper {
@@ -61,7 +69,7 @@ impl Endpoint {
     }
 
     /// Opens the sockets and starts the threads. A member that is only an acceptor has no store, and serves no clients.
-    pub fn start(self, member: &Member, config: &ClusterConfig) -> Result<(), Error> {
+    pub fn start(mut self, member: &Member, config: &ClusterConfig) -> Result<(), Error> {
         let Some(leader) = &config.member(member.name())?.leader else {
             systemd::notify_ready();
             return Ok(());
@@ -72,7 +80,11 @@ impl Endpoint {
             .build()?;
         let context = runtime.enter();
         let metrics = Metrics::new(member.metrics(), self.started_at);
-        let front = Arc::new(Front::new(member, config, self.options.limits, metrics)?);
+        let peers = self.peers.as_ref().map(|(peers, _)| Arc::clone(peers));
+        let front = Arc::new(Front::new(member, config, self.options.limits, metrics, peers)?);
+        if let Some((peers, listeners)) = self.peers.take() {
+            serve_peers(&front, &peers, listeners, member)?;
+        }
         let has_certified_users = self.options.has_certified_users();
         let clients =
             Arc::new(Server::new(Arc::clone(&front), Audience::Clients { has_certified_users }));
@@ -81,7 +93,7 @@ impl Endpoint {
         let mut urls = self.listen(&clients, &self.options.urls(), &own_host)?;
         self.listen(&monitors, &self.options.listen_metrics_urls, &own_host)?;
         if let Some(tls) = self.tls {
-            runtime.spawn(tls.report(member.reporter()));
+            runtime.spawn(tls.report(member.reporter(), "certificates"));
         }
         drop(context);
         let _ = self.stopper.0.set((runtime.handle().clone(), [clients, monitors]));
@@ -110,7 +122,7 @@ impl Endpoint {
         urls: &[ListenUrl],
         own_host: &str,
     ) -> Result<Vec<ListenUrl>, Error> {
-        let is_for_clients = server.audience != Audience::Monitors;
+        let is_for_clients = server.audience.is_clients();
         let option = if is_for_clients { "--listen-client-urls" } else { "--listen-metrics-urls" };
         let mut reachable = Vec::new();
         let over_tcp: Vec<&Url> = urls.iter().filter_map(ListenUrl::as_tcp).collect();
@@ -153,4 +165,23 @@ impl Endpoint {
             tokio::spawn(Arc::clone(server).listen(socket, tls.clone()));
         }
     }
+}
+
+/// This server is never stopped: its calls are brief, and their callers repeat them.
+fn serve_peers(
+    front: &Arc<Front>,
+    peers: &Peers,
+    listeners: Vec<Listener>,
+    member: &Member,
+) -> Result<(), Error> {
+    let server = Arc::new(Server::new(Arc::clone(front), Audience::Peers));
+    let tls = peers.certificates.as_ref().map(|certificates| Arc::clone(&certificates.acceptor));
+    for socket in listeners.into_iter().flat_map(|listener| listener.sockets) {
+        let socket = Listening::Tcp(tokio::net::TcpListener::from_std(socket)?);
+        tokio::spawn(Arc::clone(&server).listen(socket, tls.clone()));
+    }
+    if let Some(tls) = tls {
+        tokio::spawn(tls.report(member.reporter(), "peer_certificates"));
+    }
+    Ok(())
 }

@@ -2,7 +2,8 @@
 //!
 //! A request comes in through [`http`], as a message of [`api`]. The [`front`] proposes writes to synod's log, which
 //! applies them to the [`store`] of each member. It answers reads and watches from views of its own member's store.
-//! At the start, [`settings`] turns flags and variables into [`options`], and [`endpoint`] starts the threads.
+//! At the start, [`settings`] turns flags and variables into [`options`], [`peers`] founds or joins a cluster, and
+//! [`endpoint`] starts the threads.
 //! [`database`] converts between the store and etcd's snapshots, and [`metrics`] has the page for Prometheus.
 
 pub mod api;
@@ -16,10 +17,12 @@ pub mod listeners;
 pub mod manual;
 pub mod metrics;
 pub mod options;
+pub mod peers;
 pub mod settings;
 pub mod socket;
 pub mod store;
 mod systemd;
+mod throttle;
 pub mod tls;
 pub mod url;
 

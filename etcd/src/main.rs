@@ -1,11 +1,12 @@
 //! The command line. It has synod's commands with etcd's store as the state machine, and adds `import` and `manpages`.
-//! Without a command, it runs a cluster of one member.
+//! Without a command, it starts as etcd does.
 
 use std::ffi::OsString;
 use std::io::Write;
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
+use std::sync::Arc;
 use std::{env, fs, io};
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser};
@@ -13,10 +14,13 @@ use synod::AnyStateMachine;
 use synod::cli::Application;
 use synod_etcd::endpoint::Endpoint;
 use synod_etcd::options::Options;
-use synod_etcd::settings::{DEFAULT_DATA_DIR, Mode, Settings, config_of_one};
+use synod_etcd::peers::folder::Folder;
+use synod_etcd::peers::options::PeerOptions;
+use synod_etcd::settings::{DEFAULT_DATA_DIR, Mode, Settings, config_of_one, peer_options_of_tool};
 use synod_etcd::store::Store;
-use synod_etcd::url::ListenUrl;
-use synod_etcd::{Error, database, import, manual};
+use synod_etcd::tls::peers::PeerCertificates;
+use synod_etcd::url::{ListenUrl, Url};
+use synod_etcd::{Error, database, import, manual, peers};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -26,12 +30,10 @@ const NAME: &str = "synod-etcd";
 const COMMANDS: [&str; 8] =
     ["init", "status", "member", "auth", "snapshot", "recover", "inspect", "log"];
 
-/// A store with etcd's v3 API. Without a command, it runs a cluster of one member.
+/// A store with etcd's v3 API. Without a command, it starts as etcd does.
 #[derive(Parser)]
 #[command(name = NAME, version, no_binary_name = true)]
-#[command(
-    after_help = "--config-file FILE reads etcd's options from YAML. The other options of etcd 3.5 and 3.6 get a warning, or are
-refused, as flags, as variables and in that file.
+#[command(after_help = "--config-file FILE reads etcd's options from YAML.
 
 Commands, each with its own --help:
   init      Create a cluster of several members, also --from a snapshot of etcd
@@ -42,11 +44,11 @@ Commands, each with its own --help:
 
 Examples:
   synod-etcd
+  synod-etcd --name a --listen-peer-urls http://10.0.0.1:2380 --initial-cluster a=http://10.0.0.1:2380,b=http://...
   synod-etcd init three
-  synod-etcd node n2 --config three/cluster.toml --listen-client-urls http://127.0.0.1:22379"
-)]
+  synod-etcd node n2 --config three/cluster.toml --listen-client-urls http://127.0.0.1:22379")]
 struct Alone {
-    /// Where the cluster of one keeps its data. The variable is ETCD_DATA_DIR
+    /// Where the member keeps its data; with peer URLs, the default is NAME.etcd. The variable is ETCD_DATA_DIR
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA_DIR)]
     data_dir: PathBuf,
     /// off, error, warn, info, debug or trace. Also --log-level, SYNOD_LOG or ETCD_LOG_LEVEL. The default is info
@@ -129,17 +131,47 @@ fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
             return Ok(application.main_with([NAME, "node", "--help"]));
         }
         Some("node") => prepare_node(arguments.split_off(2)),
-        Some(command) if COMMANDS.contains(&command) => return Ok(application.main_with(arguments)),
-        _ => prepare_alone(arguments.into_iter().skip(1).collect()),
+        Some(command) if COMMANDS.contains(&command) => return run_tool(application, arguments),
+        _ => prepare_without_command(arguments.into_iter().skip(1).collect()),
     };
-    let Prepared { settings, endpoint, for_node } =
+    let Prepared { settings, endpoint, certificates, for_node } =
         prepared.map_err(|why| Failure::new(EXIT_USAGE, why))?;
+    let application = match certificates {
+        Some(certificates) => application.certificates(certificates),
+        None => application,
+    };
     let stopper = endpoint.stopper();
     Ok(application
         .preflight(|member| settings.check_member(member))
         .beside(|member, config| endpoint.start(member, config))
         .before_stop(move || stopper.stop())
         .main_with([NAME.into(), "node".into()].into_iter().chain(for_node)))
+}
+
+/// Runs one of synod's commands. With the file of a member that has certificates, it needs those too.
+fn run_tool(application: Application, arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
+    let Ok(saved) = Folder::around(&config_file_in(&arguments)).load() else {
+        return Ok(application.main_with(arguments));
+    };
+    let usage = |why| Failure::new(EXIT_USAGE, why);
+    let (options, arguments) = peer_options_of_tool(arguments, env::vars_os()).map_err(usage)?;
+    let urls = saved.own_urls.iter().chain(&saved.urls_of_others).flat_map(|url| url.parse());
+    let urls: Vec<Url> = urls.collect();
+    let Some(files) = options.tls.files().filter(|_| urls.iter().any(|url| url.is_tls)) else {
+        return Ok(application.main_with(arguments));
+    };
+    let certificates = PeerCertificates::start(files).map_err(usage)?;
+    certificates.expect(&urls);
+    certificates.look_up();
+    Ok(application.certificates(certificates).main_with(arguments))
+}
+
+fn config_file_in(arguments: &[OsString]) -> PathBuf {
+    let apart = arguments.iter().skip_while(|argument| *argument != "--config").nth(1).cloned();
+    let attached =
+        arguments.iter().find_map(|it| Some(it.to_str()?.strip_prefix("--config=")?.into()));
+    let given = apart.or(attached).or_else(|| env::var_os("SYNOD_CONFIG"));
+    given.unwrap_or_else(|| "cluster.toml".into()).into()
 }
 
 fn has_any(arguments: &[OsString], flags: &[&str]) -> bool {
@@ -173,6 +205,7 @@ fn write_manual(arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
 struct Prepared {
     settings: Settings,
     endpoint: Endpoint,
+    certificates: Option<Arc<PeerCertificates>>,
     /// The arguments for synod's command `node`.
     for_node: Vec<OsString>,
 }
@@ -180,7 +213,7 @@ struct Prepared {
 fn prepare_node(arguments: Vec<OsString>) -> Result<Prepared, Error> {
     let mut settings = Settings::read(Mode::Node, arguments, env::vars_os())?;
     let endpoint = checked_endpoint(settings.options()?, &settings)?;
-    Ok(Prepared { for_node: settings.others.clone(), settings, endpoint })
+    Ok(Prepared { for_node: settings.others.clone(), settings, endpoint, certificates: None })
 }
 
 /// Checks the options for clients. After an error it prints the warnings, which would otherwise wait for the member's
@@ -195,31 +228,43 @@ fn checked_endpoint(options: Options, settings: &Settings) -> Result<Endpoint, E
     endpoint
 }
 
-/// Returns the definition of the command line without a command, with the options for clients in its help.
+/// Returns the definition of the command line without a command, with the options for clients and peers in its help.
 fn command_alone() -> clap::Command {
     let about = Alone::command().get_about().cloned().unwrap_or_default();
-    Options::augment_args(Alone::command()).about(about)
+    PeerOptions::augment_args(Options::augment_args(Alone::command())).about(about)
 }
 
-fn prepare_alone(arguments: Vec<OsString>) -> Result<Prepared, Error> {
+fn prepare_without_command(arguments: Vec<OsString>) -> Result<Prepared, Error> {
     if has_any(&arguments, &["--help", "-h"]) {
         // This comes before the settings are read, so that a wrong one does not hide the help.
+        let rest = command_alone().get_after_help().cloned().unwrap_or_default();
         command_alone()
+            .after_help(format!("{}\n\n{rest}", manual::idle_flags()))
             .mut_args(|argument| argument.hide_env_values(true))
             .try_get_matches_from(["--help"])?;
     }
     if has_any(&arguments, &["--version", "-version", "-V"]) {
         Alone::try_parse_from(["--version"])?;
     }
-    let mut settings = Settings::read(Mode::Alone, arguments, env::vars_os())?;
+    let mut settings = Settings::read(None, arguments, env::vars_os())?;
     let command = command_alone().mut_args(|argument| argument.env(None));
     let alone = Alone::from_arg_matches(&command.try_get_matches_from(&settings.others)?)?;
     let options = settings.options()?;
     let port = options.urls().iter().find_map(ListenUrl::as_tcp).map_or(0, |url| url.port);
-    let endpoint = checked_endpoint(options, &settings)?;
-    settings.check_alone(&alone.data_dir)?;
-    let config = create_once(&alone.data_dir, port)?;
-    let mut for_node = vec!["n1".into(), "--config".into(), config.into()];
+    let mut endpoint = checked_endpoint(options, &settings)?;
+    let mut certificates = None;
+    let mut for_node = if settings.mode == Mode::Peer {
+        let options = settings.peer_options()?;
+        let (folder, restored) = settings.check_peer(&options.name)?;
+        let member = peers::start::prepare(&options, &folder, restored.as_ref(), &complain)?;
+        settings.add_warnings(member.warnings);
+        certificates = member.peers.certificates.clone();
+        endpoint.set_peers(member.peers, member.listeners);
+        member.for_node
+    } else {
+        settings.check_alone(&alone.data_dir)?;
+        vec!["n1".into(), "--config".into(), create_once(&alone.data_dir, port)?.into()]
+    };
     let log_format = alone.log_format.map(OsString::from);
     let passed_on =
         [("--log", alone.log), ("--log-format", log_format), ("--metrics", alone.metrics)];
@@ -228,7 +273,7 @@ fn prepare_alone(arguments: Vec<OsString>) -> Result<Prepared, Error> {
             for_node.extend([flag.into(), value]);
         }
     }
-    Ok(Prepared { settings, endpoint, for_node })
+    Ok(Prepared { settings, endpoint, certificates, for_node })
 }
 
 /// Creates the cluster of one in this folder unless it exists, and returns its file. A new cluster gets the first two free

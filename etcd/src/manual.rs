@@ -7,6 +7,21 @@ use clap_mangen::roff::{Roff, bold, roman};
 
 use crate::settings::table::{Rule, TABLE};
 
+/// Lists the flags that are only warned of, for the help.
+pub fn idle_flags() -> String {
+    let groups = TABLE.iter().filter(|group| matches!(group.rule, Rule::Warn | Rule::WalDir));
+    let mut lines = vec![String::new()];
+    for entry in groups.flat_map(|group| group.entries) {
+        match lines.last_mut() {
+            Some(line) if line.len() + entry.name.len() < 115 => {
+                *line += &format!(" --{}", entry.name)
+            }
+            _ => lines.push(format!(" --{}", entry.name)),
+        }
+    }
+    format!("These options of etcd have no effect, and a warning says why:\n {}", lines.join("\n "))
+}
+
 pub fn write(command: clap::Command, folder: &Path) -> io::Result<()> {
     let mut page = Vec::new();
     clap_mangen::Man::new(command).render(&mut page)?;
@@ -18,11 +33,13 @@ pub fn write(command: clap::Command, folder: &Path) -> io::Result<()> {
             Rule::Obey | Rule::LogLevel | Rule::LogFormat | Rule::Metrics | Rule::ConfigFile => {
                 continue;
             }
+            Rule::Peer | Rule::Name | Rule::InitialCluster | Rule::ClusterState => {
+                "Under node, a warning"
+            }
             Rule::DataDir => "Under node, a warning; refused if the folder has other data",
             Rule::WalDir => "A warning; refused if the folder has the data of etcd",
-            Rule::InitialCluster => "A warning; the cluster of one refuses other members",
-            Rule::Join => "Refused by the cluster of one, and a warning under node",
-            Rule::Name | Rule::Warn => "A warning",
+            Rule::Discovery => "Refused; under node, a warning",
+            Rule::Warn => "A warning",
             Rule::Refuse => "Refused",
         };
         let flags: Vec<String> =

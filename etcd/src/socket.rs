@@ -1,6 +1,7 @@
 //! The sockets of clients, over TCP or in the file system, under one type.
 
 use std::io::{self, ErrorKind, IoSlice};
+use std::net::IpAddr;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -80,6 +81,13 @@ macro_rules! either {
 }
 
 impl Stream {
+    pub fn peer_ip(&self) -> Option<IpAddr> {
+        match self {
+            Stream::Tcp(socket) => Some(socket.peer_addr().ok()?.ip().to_canonical()),
+            Stream::Unix(_) => None,
+        }
+    }
+
     pub async fn readable(&self) -> io::Result<()> {
         either!(self, socket => socket.readable().await)
     }

@@ -15,6 +15,16 @@ impl Url {
     pub fn bare_host(&self) -> &str {
         self.host.trim_matches(['[', ']'])
     }
+
+    pub fn scheme(&self) -> &'static str {
+        if self.is_tls { "https" } else { "http" }
+    }
+
+    /// Returns the host and the port, if a member of synod can have them.
+    pub fn address(&self) -> Option<synod::Address> {
+        let address: synod::Address = format!("{}:{}", self.host, self.port).parse().ok()?;
+        if address.ip().is_some_and(|ip| ip.is_unspecified()) { None } else { Some(address) }
+    }
 }
 
 impl FromStr for Url {
@@ -35,7 +45,7 @@ impl FromStr for Url {
 
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "http{}://{}:{}", if self.is_tls { "s" } else { "" }, self.host, self.port)
+        write!(f, "{}://{}:{}", self.scheme(), self.host, self.port)
     }
 }
 

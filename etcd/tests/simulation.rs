@@ -1,4 +1,5 @@
-//! The store in synod's simulator, with watchers, leases and users. `SYNOD_SEEDS` sets the number of seeds.
+//! The store in synod's simulator, with watchers, leases, users and plans for members.
+//! `SYNOD_SEEDS` sets the number of seeds.
 
 mod common;
 
@@ -15,8 +16,9 @@ use synod::{Answer, AnyStateMachine, Context, RestoreError, StateMachine};
 use synod_etcd::api::*;
 use synod_etcd::store::budget::Budget;
 use synod_etcd::store::history_index::HistoryIndex;
+use synod_etcd::store::plans::{ADDED, STARTED, WITHDRAWN};
 use synod_etcd::store::watcher::{Step, Watcher};
-use synod_etcd::store::{AuthChange, Caller, Command, Reply, Store, User};
+use synod_etcd::store::{AuthChange, Caller, Command, Plan, Reply, Store, User};
 
 /// Begins a query for the events from a revision on. No command begins so.
 const WATCH: u8 = 0;
@@ -25,6 +27,7 @@ static ENDED: AtomicU64 = AtomicU64::new(0);
 static INTERRUPTED: AtomicU64 = AtomicU64::new(0);
 static PERMITTED: AtomicU64 = AtomicU64::new(0);
 static REVOKED: AtomicU64 = AtomicU64::new(0);
+static KEPT_OUT: AtomicU64 = AtomicU64::new(0);
 
 const MILLISECOND: u64 = 1_000_000;
 /// Marks the replies from before leases have a clock of their own.
@@ -115,6 +118,8 @@ struct Client {
     is_watching: bool,
     /// The number of its commands about users.
     steps_on_users: u64,
+    /// The number of its commands about members.
+    steps_on_plans: u64,
 }
 
 fn as_user(user: &str, command: Command) -> Command {
@@ -182,6 +187,43 @@ fn find_write_after_revocation(exchanges: &[Exchange]) -> Option<String> {
     None
 }
 
+/// Returns a step in the plans for a client's members. Each is added, starts, is removed, and tries to start again.
+fn step_on_plans(client: u64, step: u64) -> Command {
+    const STAGES: [i32; 4] = [ADDED, STARTED, WITHDRAWN, STARTED];
+    let name = format!("member {} of {client}", step as usize / STAGES.len());
+    let stage = STAGES[step as usize % STAGES.len()];
+    Command {
+        plan: Some(Plan { peer_urls: vec![name.clone()], name, stage, ..default() }),
+        ..default()
+    }
+}
+
+/// Looks for a member that may start although it was known to be removed when it asked.
+fn find_start_after_removal(exchanges: &[Exchange]) -> Option<String> {
+    let mut steps: Vec<_> = exchanges
+        .iter()
+        .filter_map(|exchange| {
+            let (command, reply) = decoded(exchange)?;
+            let reply = reply.filter(|reply| reply.error != OLD_RULES)?;
+            Some((exchange.asked, command.plan?, reply.code == OK))
+        })
+        .collect();
+    steps.sort_by_key(|(asked, ..)| *asked);
+    // An addition without an answer may be applied at any time, so only those with one are followed.
+    let mut is_removed = BTreeMap::new();
+    for (_, Plan { name, stage, .. }, is_done) in steps {
+        match (stage, is_removed.get(&name), is_done) {
+            (ADDED, _, true) | (WITHDRAWN, Some(_), true) => {
+                is_removed.insert(name, stage == WITHDRAWN);
+            }
+            (STARTED, Some(true), true) => return Some(format!("{name} starts after its removal")),
+            (STARTED, Some(true), false) => _ = KEPT_OUT.fetch_add(1, Relaxed),
+            _ => {}
+        }
+    }
+    None
+}
+
 impl Workload for Client {
     fn machine(&self) -> AnyStateMachine {
         AnyStateMachine::new(Watched::default())
@@ -206,6 +248,10 @@ impl Workload for Client {
             2 | 3 => {
                 self.steps_on_users += 1;
                 return step_on_users(client, self.steps_on_users - 1).encode_to_vec();
+            }
+            4 if random(2) == 0 => {
+                command = step_on_plans(client, self.steps_on_plans);
+                self.steps_on_plans += 1;
             }
             _ => command = draw.command(),
         }
@@ -232,7 +278,7 @@ impl Workload for Client {
     }
 
     /// All watchers see the same events for a revision, and skip none. No lease ends early or late by the clocks of
-    /// clients. No user writes after a revocation.
+    /// clients. No user writes after a revocation, and no member starts after its removal.
     fn judge(&self, exchanges: &[Exchange]) -> Option<String> {
         let (mut revisions, mut promised, mut ended) =
             (BTreeMap::new(), BTreeMap::new(), Vec::new());
@@ -278,8 +324,9 @@ impl Workload for Client {
             }
         }
         EVENTS.fetch_add(revisions.len() as u64, Relaxed);
-        if let Some(words) =
-            find_overdue_lease(exchanges).or_else(|| find_write_after_revocation(exchanges))
+        if let Some(words) = find_overdue_lease(exchanges)
+            .or_else(|| find_write_after_revocation(exchanges))
+            .or_else(|| find_start_after_removal(exchanges))
         {
             return Some(words);
         }
@@ -373,4 +420,6 @@ fn the_store_survives_all_faults() {
         "writes of users that were permitted: {PERMITTED:?}; denied after a revocation: {REVOKED:?}"
     );
     assert!(PERMITTED.load(Relaxed) > seeds && REVOKED.load(Relaxed) > seeds);
+    println!("members that were kept out after their removal: {KEPT_OUT:?}");
+    assert!(KEPT_OUT.load(Relaxed) > seeds);
 }

@@ -242,6 +242,21 @@ super::messages! {
         header: Header = 1, message optional;
         members: Vec<Member> = 2, message repeated;
     }
+    MemberAddRequest {
+        peer_urls as "peerURLs": Vec<String> = 1, string repeated;
+        is_learner as "isLearner": bool = 2, bool;
+    }
+    MemberAddResponse {
+        header: Header = 1, message optional;
+        member: Option<Member> = 2, message optional;
+        members: Vec<Member> = 3, message repeated;
+    }
+    /// Stands for the requests to remove and to promote a member. Their responses, and that of an update, are lists.
+    MemberId { id as "ID": u64 = 1, uint64; }
+    MemberUpdateRequest {
+        id as "ID": u64 = 1, uint64;
+        peer_urls as "peerURLs": Vec<String> = 2, string repeated;
+    }
     MoveLeaderRequest { target_id as "targetID": u64 = 1, uint64; }
     AlarmRequest {
         action: i32 = 1, int32 ["GET", "ACTIVATE", "DEACTIVATE"];

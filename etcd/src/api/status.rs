@@ -61,6 +61,15 @@ errors! {
     NOT_ELECTED = UNKNOWN "election: not leader";
     NO_LEADER_KEY = UNKNOWN "\"leader\" field must be provided";
 
+    MEMBER_EXISTS = PRECONDITION "etcdserver: member ID already exist";
+    MEMBER_NOT_FOUND = NOT_FOUND "etcdserver: member not found";
+    PEER_URL_EXISTS = PRECONDITION "etcdserver: Peer URLs already exists";
+    BAD_PEER_URLS = INVALID "etcdserver: given member URLs are invalid";
+    NOT_LEARNER = PRECONDITION "etcdserver: can only promote a learner member";
+    LEARNER_NOT_READY = PRECONDITION "etcdserver: can only promote a learner member which is in sync with leader";
+    NOT_ENOUGH_MEMBERS = PRECONDITION "etcdserver: re-configuration failed due to not enough started members";
+    UNHEALTHY = UNAVAILABLE "etcdserver: unhealthy cluster";
+
     AUTH_NOT_ENABLED = PRECONDITION "etcdserver: authentication is not enabled";
     AUTH_FAILED = INVALID "etcdserver: authentication failed, invalid user ID or password";
     USER_WITHOUT_PASSWORD = UNKNOWN "auth: authentication failed, password was given for no password user";
@@ -91,6 +100,9 @@ errors! {
     BACKUP_NOT_READ = DEADLINE "synod-etcd: the client has read less than 1 MiB of the snapshot in two minutes";
     LOGIN_ENDED = UNAVAILABLE "synod-etcd: this stream needs a new login: open it again";
     NOT_UPGRADED = PRECONDITION "synod-etcd: users need 0.1.4 at all members: upgrade the others first";
+    PLANS_NOT_UPGRADED = UNAVAILABLE "synod-etcd: this call needs 0.1.4 at all members: upgrade the others first";
+    TOO_MANY_PLANS = EXHAUSTED "synod-etcd: 64 members are added or updated, and have not started: start or remove some";
+    CANNOT_MOVE = PRECONDITION "synod-etcd: a cluster of two voters would stop while one moves: add a third first";
     NAME_TOO_LONG = INVALID "synod-etcd: the name of a user or a role may have at most 512 bytes";
     TOO_MANY_USERS = EXHAUSTED "synod-etcd: a user or a role may take at most 1 MiB, and all together 16 MiB";
 }

@@ -69,6 +69,10 @@ pub fn load_file(path: &Path) -> Result<Option<Store>, LoadError> {
 
 pub fn load(mut file: impl Read + Seek) -> Result<Store, LoadError> {
     let length = verify_checksum(&mut file)?;
+    load_database(file, length)
+}
+
+pub(super) fn load_database(file: impl Read + Seek, length: u64) -> Result<Store, LoadError> {
     let mut reader = Reader::open(file, length)?;
     let mut store = Store::default();
     store.keys = load_keys(&mut reader)?;

@@ -13,6 +13,7 @@
 
 mod bolt;
 mod load;
+pub mod restored;
 mod save;
 
 pub use self::load::{LoadError, load, load_file};

@@ -29,7 +29,7 @@ impl Front {
     }
 
     /// Returns a view for a linearizable read that only root may make.
-    async fn current_for_root(&self, caller: &Caller) -> Result<View> {
+    pub(super) async fn current_for_root(&self, caller: &Caller) -> Result<View> {
         let view = self.current().await?;
         view.rights(caller, now())?.check_root()?;
         Ok(view)

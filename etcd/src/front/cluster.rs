@@ -1,4 +1,4 @@
-//! The services Cluster and Maintenance, and what a member knows of the others.
+//! The service Maintenance, and what a member knows of the others.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::{Front, REQUEST_TIMEOUT};
 use crate::api::*;
 use crate::store::keys::Keys;
 use crate::store::span::Span;
-use crate::store::{Caller, Command, id_of};
+use crate::store::{Caller, Command, Published, id_of};
 
 /// If no quorum confirms a read for this long, clients that require a leader are told that there is none.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
@@ -55,7 +55,11 @@ impl Front {
         let own_config = self.config.members.iter().filter(|member| member.name == self.name);
         let addresses = own_config.flat_map(|member| member.addresses());
         let peer_urls = addresses.map(|address| format!("udp://{address}")).collect();
-        let member = Member { name: self.name.clone(), peer_urls, client_urls, ..default() };
+        let mut member = Published { name: self.name.clone(), peer_urls, client_urls, ..default() };
+        if let Some(peers) = &self.peers {
+            member.peer_urls = peers.own_urls();
+            member.etcd_name = peers.etcd_name.clone();
+        }
         let command = Command { publish: Some(member), ..default() };
         let caller = Caller::member();
         // The read fails at a member that waits to be added. It could propose, but must not invite clients yet.
@@ -93,23 +97,6 @@ impl Front {
             Err(why) if why == CORRUPT => Some("ALARM CORRUPT"),
             Err(_) => Some("RAFT NO LEADER"),
         }
-    }
-
-    pub async fn member_list(&self, request: MemberListRequest) -> Result<MemberListResponse> {
-        let view = if request.linearizable { self.current().await? } else { self.local().await? };
-        let event = self.membership.borrow().clone().ok_or(NO_LEADER)?;
-        let mut members = Vec::new();
-        for name in &event.members {
-            // A member that has never served has published no URLs.
-            let published = view.meta.members.iter().find(|member| member.name == *name);
-            members.push(Member {
-                id: member_id(&self.config, name),
-                name: name.clone(),
-                is_learner: event.learners.contains(name),
-                ..published.cloned().unwrap_or_default()
-            });
-        }
-        Ok(MemberListResponse { header: self.header(0, view.meta.term), members })
     }
 
     pub async fn status(&self) -> Result<StatusResponse> {
@@ -173,10 +160,9 @@ impl Front {
 
     pub async fn move_leader(&self, request: MoveLeaderRequest) -> Result<Acknowledgement> {
         require(self.is_primary(), NOT_LEADER)?;
-        let MemberListResponse { header, members } = self.member_list(default()).await?;
-        let target =
-            members.into_iter().find(|member| member.id == request.target_id && !member.is_learner);
-        let name = target.ok_or(BAD_TRANSFEREE)?.name;
+        let header = self.header(0, self.local().await?.meta.term);
+        let is_target = |name: &String| member_id(&self.config, name) == request.target_id;
+        let name = self.voters().into_iter().find(is_target).ok_or(BAD_TRANSFEREE)?;
         if name == self.name {
             return Ok(default());
         }
@@ -186,7 +172,7 @@ impl Front {
                 Ok(_) => Ok(Acknowledgement { header }),
                 Err(why) => Err(Status::new(UNAVAILABLE, why)),
             };
-        self.workers.handover.enter().await?.run(hand_over).await?
+        self.workers.changes.enter().await?.run(hand_over).await?
     }
 }
 

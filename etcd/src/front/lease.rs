@@ -107,7 +107,7 @@ fn list_leases(store: &Store, rights: Rights<'_>, budget: &mut Budget) -> Result
         budget.spend_keys(store.keys.unsettled().min(MAX_COUNTED_HIDDEN_KEYS))?;
     }
     let mut leases = Vec::new();
-    for (id, _) in store.leases.iter() {
+    for id in store.leases.by_deadline() {
         budget.spend_keys(1)?;
         budget.spend_bytes(LISTED_LEASE_BYTES)?;
         rights.check_lease(id, Access::Read)?;

@@ -16,6 +16,9 @@ mod hub;
 mod kv;
 mod lease;
 mod login;
+mod members;
+mod peers;
+mod planner;
 mod proposal;
 pub mod response_memory;
 mod scrape;
@@ -47,6 +50,7 @@ use self::workers::Workers;
 use crate::api::*;
 use crate::metrics::Metrics;
 use crate::options::Limits;
+use crate::peers::Peers;
 use crate::store::{Caller, Command, Reply, Store, id_of};
 
 /// How long a request waits for the cluster. etcd has the same default.
@@ -74,6 +78,8 @@ pub struct Front {
     memory_limit: u64,
     config: ClusterConfig,
     name: String,
+    /// `None` unless the member was started with options for peers.
+    peers: Option<Arc<Peers>>,
     cluster_id: u64,
     member_id: u64,
     client: SharedClient,
@@ -108,6 +114,7 @@ impl Front {
         config: &ClusterConfig,
         limits: Limits,
         metrics: Metrics,
+        peers: Option<Arc<Peers>>,
     ) -> Result<Self, crate::Error> {
         let client = member.client()?;
         client.gather();
@@ -119,6 +126,7 @@ impl Front {
             memory_limit: config.store_limit_of(member.name())?,
             config: config.clone(),
             name: member.name().into(),
+            peers,
             cluster_id: id_of(config.id.to_string().as_bytes()),
             member_id: cluster::member_id(config, member.name()),
             client,
@@ -154,6 +162,9 @@ impl Front {
             self.report_health(),
             self.renew_tokens(),
             self.sample_round_trips(),
+            self.carry_out_plans(),
+            self.follow_peers(),
+            self.diagnose_peers(),
         );
     }
 

@@ -13,6 +13,7 @@ const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(2);
 impl Front {
     /// Returns the page `/metrics`.
     pub fn scrape(&self) -> String {
+        let watches = self.hub.lock().watchers.figures();
         self.metrics.render(&Standing {
             names: [("cluster", &self.config.cluster), ("member", &self.name)],
             member_id: self.member_id,
@@ -21,6 +22,7 @@ impl Front {
             quota: self.limits.quota(),
             version: self.limits.advertise_version,
             is_extensive: self.limits.has_extensive_metrics,
+            watches,
             id_of: &|name| member_id(&self.config, name),
         })
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use super::span_index::SpanIndex;
+use crate::metrics::WatchFigures;
 use crate::store::keys::{Keys, Point};
 use crate::store::watcher::Watcher;
 
@@ -53,6 +54,14 @@ pub struct Entry {
 impl Watchers {
     pub fn has_streams(&self) -> bool {
         !self.streams.is_empty()
+    }
+
+    pub fn figures(&self) -> WatchFigures {
+        WatchFigures {
+            streams: self.streams.len(),
+            watchers: self.streams.values().map(|stream| stream.entries.len()).sum(),
+            behind: self.streams.values().map(|stream| stream.behind.len()).sum(),
+        }
     }
 
     pub fn open_stream(&mut self) -> StreamId {

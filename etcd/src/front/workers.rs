@@ -15,8 +15,9 @@ use crate::api::{Result, STOPPED, TOO_MANY_KEYS};
 use crate::store::Store;
 use crate::store::budget::Budget;
 
-/// The most threads that the lanes of a member use together, with one to spare for freeing memory.
-pub const MAX_THREADS: usize = 8;
+/// The most threads that the lanes of a member use together, with one to spare for freeing memory, and one for
+/// looking up names.
+pub const MAX_THREADS: usize = 11;
 /// The most keys that a short job examines.
 const MAX_SHORT_KEYS: usize = 20_000;
 
@@ -64,8 +65,12 @@ pub struct Workers {
     pub long: Lane,
     /// For encoding the largest responses.
     pub encoders: Lane,
-    /// For `MoveLeader`, which blocks its thread until the cluster has answered.
-    pub handover: Lane,
+    /// For `MoveLeader` and the changes of members, which block their thread until the cluster has answered.
+    pub changes: Lane,
+    /// For the changes that no client waits for.
+    pub plans: Lane,
+    /// For asking synod who its members are, and for saving that.
+    pub census: Lane,
     /// For bcrypt. It has one thread, because anybody can ask for a login.
     pub passwords: Lane,
 }
@@ -76,7 +81,9 @@ impl Default for Workers {
             short: Lane::new(1),
             long: Lane::new(2),
             encoders: Lane::new(2),
-            handover: Lane::new(1),
+            changes: Lane::new(1),
+            plans: Lane::new(1),
+            census: Lane::new(1),
             passwords: Lane::new(1),
         }
     }

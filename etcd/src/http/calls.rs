@@ -12,7 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use super::probes;
 use super::requests::Requests;
 use super::responses::Responses;
-use super::routes::{Auth, Cluster, Election, Health, Kv, Lease, Lock, Maintenance, Route};
+use super::routes::{Auth, Cluster, Election, Health, Kv, Lease, Lock, Maintenance, Peer, Route};
 use crate::api::*;
 use crate::front::{Backup, Front, MAX_RENEWALS, Observer, WatchStream};
 use crate::store::{AuthChange, Caller};
@@ -59,9 +59,9 @@ pub async fn serve(front: &Arc<Front>, route: Route, mut caller: Caller, mut io:
         Route::Kv(call) => kv(front, call, caller, io).await,
         Route::Watch(_) => Box::pin(watch(front, caller, io)).await,
         Route::Lease(call) => lease(front, call, caller, io).await,
-        Route::Cluster(Cluster::MemberList) => {
-            unary!(io, request => front.check_login(caller), front.member_list(request))
-        }
+        Route::Cluster(call) => cluster(front, call, caller, io).await,
+        Route::Peer(Peer::Identify) => unary!(io, Empty {} => front.identify()),
+        Route::Peer(Peer::Join) => unary!(io, request => front.join(request)),
         Route::Maintenance(call) => maintenance(front, call, caller, io).await,
         Route::Auth(call) => auth(front, call, caller, io).await,
         Route::Lock(Lock::Lock) => unary!(io, request => front.lock(caller, request)),
@@ -96,6 +96,18 @@ async fn lease(front: &Front, call: Lease, caller: &Caller, io: &mut Io) -> Resu
             unary!(io, request => front.time_to_live(caller, request, &mut io.out.reservation))
         }
         Lease::LeaseLeases => unary!(io, Empty {} => front.leases(caller, &mut io.out.reservation)),
+    }
+}
+
+async fn cluster(front: &Front, call: Cluster, caller: &Caller, io: &mut Io) -> Result<()> {
+    match call {
+        Cluster::MemberList => {
+            unary!(io, request => front.check_login(caller), front.member_list(request))
+        }
+        Cluster::MemberAdd => unary!(io, request => front.member_add(caller, request)),
+        Cluster::MemberRemove => unary!(io, request => front.member_remove(caller, request)),
+        Cluster::MemberUpdate => unary!(io, request => front.member_update(caller, request)),
+        Cluster::MemberPromote => unary!(io, request => front.member_promote(caller, request)),
     }
 }
 

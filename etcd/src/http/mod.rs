@@ -16,7 +16,7 @@ mod routes;
 pub mod timeout;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -30,6 +30,7 @@ pub use self::routes::{Route, routes_in_grpc};
 use crate::front::Front;
 use crate::socket::{Listening, Stream};
 use crate::store::auth::MAX_NAME;
+use crate::throttle::Throttle;
 use crate::tls::{self, Acceptor};
 
 const MAX_CONNECTIONS: u64 = 8192;
@@ -60,6 +61,14 @@ pub enum Audience {
     /// They get only pages. Their server has limits of its own: a probe must pass while clients have all connections, and
     /// a port without TLS must not take connections from clients.
     Monitors,
+    /// They get only the [calls of peers](crate::peers::ask) and the version, within the limits of monitors.
+    Peers,
+}
+
+impl Audience {
+    pub fn is_clients(self) -> bool {
+        matches!(self, Audience::Clients { .. })
+    }
 }
 
 pub struct Server {
@@ -75,24 +84,6 @@ pub struct Server {
     is_stopping: watch::Sender<bool>,
     failed_handshakes: Throttle,
     lack_of_slots: Throttle,
-}
-
-/// Keeps clients from filling the log with one warning.
-#[derive(Default)]
-struct Throttle {
-    last_warning: Mutex<Option<Instant>>,
-}
-
-impl Throttle {
-    const INTERVAL: Duration = Duration::from_secs(10);
-
-    fn warn(&self, warning: std::fmt::Arguments<'_>) {
-        let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.is_none_or(|last| last.elapsed() > Throttle::INTERVAL) {
-            *last = Some(Instant::now());
-            tracing::warn!("{warning}");
-        }
-    }
 }
 
 /// Limits the number of calls. Those that may last, such as watches, count apart, or they could keep out all others.
@@ -154,7 +145,9 @@ impl Server {
             Audience::Clients { .. } => {
                 (Slots::new(raise_file_limit()), front.limits.max_concurrent_streams)
             }
-            Audience::Monitors => (Slots::without_proofs(MAX_MONITORS), MAX_CALLS_OF_MONITOR),
+            Audience::Monitors | Audience::Peers => {
+                (Slots::without_proofs(MAX_MONITORS), MAX_CALLS_OF_MONITOR)
+            }
         };
         Server {
             front,
@@ -175,7 +168,7 @@ impl Server {
     pub async fn stop(&self) {
         self.is_stopping.send_replace(true);
         let drain = async {
-            if self.audience != Audience::Monitors {
+            if self.audience.is_clients() {
                 self.front.wait_for_candidates().await;
             }
             // This polls, because waiting for all permits would take them from the calls that are still arriving.
@@ -219,7 +212,7 @@ impl Server {
                 sleep(Duration::from_millis(50)).await;
                 continue;
             };
-            if self.slots.is_full() && self.audience != Audience::Monitors {
+            if self.slots.is_full() && self.audience.is_clients() {
                 self.lack_of_slots.warn(format_args!(
                     "all {} connections are taken: a new one replaces the oldest that has shown neither a certificate \
                      nor a request, or is closed",
@@ -246,6 +239,7 @@ impl Server {
     ) {
         let Some(tls) = tls else { return self.serve(socket, String::new(), slot).await };
         let peer = socket.to_string();
+        let address = socket.peer_ip();
         let handshake = async {
             // Each handshake reads the certificates' files again. A peer that sends nothing must not cause that.
             socket.readable().await?;
@@ -253,6 +247,13 @@ impl Server {
         };
         match self.before_first_request(handshake).await {
             Some(Ok(socket)) => {
+                if self.audience == Audience::Peers {
+                    let chain = socket.get_ref().1.peer_certificates().unwrap_or_default();
+                    let chain: Vec<&[u8]> = chain.iter().map(|der| &**der).collect();
+                    if !address.is_some_and(|address| self.front.admits_peer(&chain, address)) {
+                        return;
+                    }
+                }
                 let mut user = String::new();
                 if let Some([certificate, ..]) = socket.get_ref().1.peer_certificates() {
                     slot.mark_proven();

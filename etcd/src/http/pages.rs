@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::responses::Outgoing;
-use super::{Connection, Server, probes};
+use super::{Audience, Connection, Server, probes};
 use crate::api::framing::Format;
 use crate::api::status::TOO_MANY_REQUESTS;
 use crate::metrics::page::CONTENT_TYPE;
@@ -43,6 +43,7 @@ pub(super) async fn answer(
             let versions = json!({"etcdserver": version.to_string(), "etcdcluster": cluster});
             Some(Outgoing::json(200, &versions))
         }
+        _ if server.audience == Audience::Peers => None,
         "/metrics" => Some(scrape(server, connection)),
         _ => probes::page(&server.front, path, query).await,
     }

@@ -48,7 +48,10 @@ routes! {
         LeaseGrant "lease/grant", LeaseRevoke "lease/revoke" "kv/lease/revoke", LeaseKeepAlive "lease/keepalive",
         LeaseTimeToLive "lease/timetolive" "kv/lease/timetolive", LeaseLeases "lease/leases" "kv/lease/leases",
     }
-    Cluster "etcdserverpb.Cluster" { MemberList "cluster/member/list", }
+    Cluster "etcdserverpb.Cluster" {
+        MemberList "cluster/member/list", MemberAdd "cluster/member/add", MemberRemove "cluster/member/remove",
+        MemberUpdate "cluster/member/update", MemberPromote "cluster/member/promote",
+    }
     Maintenance "etcdserverpb.Maintenance" {
         Status "maintenance/status", Alarm "maintenance/alarm", Defragment "maintenance/defragment", Hash "maintenance/hash",
         HashKV "maintenance/hashkv", MoveLeader "maintenance/transfer-leadership", Snapshot "maintenance/snapshot",
@@ -66,6 +69,7 @@ routes! {
         Resign "election/resign",
     }
     Health "grpc.health.v1.Health" { Check, Watch, }
+    Peer "synod.Peer" { Identify, Join, }
 }
 
 /// Returns each call with its path in gRPC.
@@ -119,17 +123,29 @@ impl Route {
     }
 }
 
-/// Returns the error for a path that is not served. If it is a call of etcd, the error says what to use instead.
+/// Returns the error for a path that is not served.
 fn unknown_call(path: &str, is_grpc: bool) -> Status {
-    let path = path.to_ascii_lowercase();
-    let advice = if path.contains("member") {
-        "change the members with `synod-etcd member`"
-    } else if is_grpc || path.contains("downgrade") {
-        "there is no such call"
+    if is_grpc || path.to_ascii_lowercase().contains("downgrade") {
+        Status::new(UNIMPLEMENTED, "synod-etcd: there is no such call")
     } else {
-        return Status::new(NOT_FOUND, "Not Found");
+        Status::new(NOT_FOUND, "Not Found")
+    }
+}
+
+/// Fails unless this audience may make the call. The calls of peers check no rights, so clients must not reach them.
+fn check_audience(audience: Audience, route: Result<Route>) -> Result<Route> {
+    let why = match (audience, route) {
+        (Audience::Peers, Ok(route @ Route::Peer(_))) => return Ok(route),
+        (Audience::Peers, _) => "this address is for peers: call one of --listen-client-urls",
+        (Audience::Monitors, _) => {
+            "this address has only metrics and probes: call one of --listen-client-urls"
+        }
+        (Audience::Clients { .. }, Ok(Route::Peer(_))) => {
+            "this address is for clients, and no peer URL"
+        }
+        (Audience::Clients { .. }, route) => return route,
     };
-    Status::new(UNIMPLEMENTED, format_args!("synod-etcd: {advice}"))
+    Err(Status::new(UNIMPLEMENTED, format_args!("synod-etcd: {why}")))
 }
 
 /// What the head of a request asks for.
@@ -172,11 +188,7 @@ pub async fn answer(
             Outgoing::error(Format::Json, &unknown_page(path, server.audience))
         });
     }
-    if server.audience == Audience::Monitors {
-        let why = "synod-etcd: this address has only metrics and probes: call one of --listen-client-urls";
-        return Outgoing::error(format, &Status::new(UNIMPLEMENTED, why));
-    }
-    let route = match route {
+    let route = match check_audience(server.audience, route) {
         Ok(route) => route,
         Err(why) => return Outgoing::error(format, &why),
     };
@@ -250,7 +262,7 @@ async fn supervise(
 
 /// Returns the error for a request that is no call and asks for no page.
 fn unknown_page(path: &str, audience: Audience) -> Status {
-    if audience != Audience::Monitors && Route::find(path, false).is_ok() {
+    if audience.is_clients() && Route::find(path, false).is_ok() {
         Status::new(UNIMPLEMENTED, "Method Not Allowed")
     } else {
         Status::new(NOT_FOUND, "Not Found")

@@ -55,6 +55,11 @@ pub(super) fn write_log(page: &mut Page, samples: &[MetricSample]) {
         page.family("etcd_disk_wal_fsync_duration_seconds", Kind::Histogram, help)
             .histogram(&[], &syncs);
     }
+    if let Some(syncs) = named(samples, "synod_snapshot_sync_seconds").next().and_then(histogram) {
+        let help = "Syncs of the store's snapshots";
+        page.family("etcd_disk_backend_commit_duration_seconds", Kind::Histogram, help)
+            .histogram(&[], &syncs);
+    }
     if let Some(chosen) = named(samples, "synod_chosen").next() {
         let help = "Entries of the log that this member knows to be chosen";
         page.gauge("etcd_server_proposals_committed_total", help, chosen.value());

@@ -59,6 +59,14 @@ pub struct StoreFigures {
     pub compacted: i64,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub struct WatchFigures {
+    pub streams: usize,
+    pub watchers: usize,
+    /// The watchers that have not examined all changes.
+    pub behind: usize,
+}
+
 /// What a front knows at the moment of a scrape.
 pub struct Standing<'a> {
     /// The labels that name the cluster and the member in synod's own metrics.
@@ -71,6 +79,7 @@ pub struct Standing<'a> {
     pub version: Version,
     /// Whether the times of calls are wanted.
     pub is_extensive: bool,
+    pub watches: WatchFigures,
     /// Returns the id of the member with a name.
     pub id_of: &'a dyn Fn(&str) -> u64,
 }
@@ -123,10 +132,17 @@ impl Metrics {
         member::sample_round_trips(&self.member.read(), &mut lock(&self.round_trips));
     }
 
+    /// Returns true if an acceptor owes this member answers.
+    pub fn has_silent_peer(&self) -> bool {
+        let samples = self.member.read();
+        samples.iter().any(|sample| sample.name() == "synod_peer_up" && sample.value() == 0.0)
+    }
+
     pub fn render(&self, standing: &Standing<'_>) -> String {
         let mut page = Page::default();
         self.write_server(&mut page, standing);
         self.write_store(&mut page, standing.quota);
+        write_watches(&mut page, standing.watches);
         let samples = self.member.read();
         member::write_log(&mut page, &samples);
         member::write_peers(&mut page, &samples, &lock(&self.round_trips), standing.id_of);
@@ -166,4 +182,11 @@ impl Metrics {
         page.gauge("etcd_debugging_mvcc_current_revision", "The revision of the store", revision as f64);
         page.gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction", compacted.max(0) as f64);
     }
+}
+
+#[rustfmt::skip]
+fn write_watches(page: &mut Page, WatchFigures { streams, watchers, behind }: WatchFigures) {
+    page.gauge("etcd_debugging_mvcc_watch_stream_total", "Open streams of the service Watch", streams as f64);
+    page.gauge("etcd_debugging_mvcc_watcher_total", "Watchers on all streams", watchers as f64);
+    page.gauge("etcd_debugging_mvcc_slow_watcher_total", "Watchers that are behind the store", behind as f64);
 }

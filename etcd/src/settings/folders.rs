@@ -7,7 +7,12 @@ use std::path::{Path, PathBuf};
 
 use synod::MemberConfig;
 
+use crate::peers::folder::Folder;
+
 const IMPORT: &str = "synod-etcd cannot read it, and would serve another store";
+
+const WAYS_IN: &str = "bring the data over: start in a folder that `etcdutl snapshot restore` has just made, give a \
+                       snapshot to `synod-etcd init --from`, or copy the keys with `synod-etcd import`";
 
 /// A folder that one of etcd's options names.
 #[derive(Debug)]
@@ -20,6 +25,11 @@ pub struct Named {
 /// Returns the file of the cluster of one in this folder.
 pub fn config_of_one(folder: &Path) -> PathBuf {
     folder.join("etcd").join("cluster.toml")
+}
+
+/// Returns true if a member has been started in this folder without a command.
+fn has_store(folder: &Path) -> bool {
+    config_of_one(folder).exists() || Folder::within(folder).exists()
 }
 
 fn has_journals(folder: &Path) -> bool {
@@ -46,11 +56,12 @@ fn check_own(folder: &Path, has_run: bool, option: &str) -> Result<Option<String
     if !has_data_of_etcd(folder) {
         Ok(None)
     } else if has_run {
-        Ok(Some(format!("{shown} also has the data of etcd, which is not served")))
+        Ok(Some(format!(
+            "{shown} also has the data of etcd, which is not served. etcd would serve that old state"
+        )))
     } else {
         Err(format!(
-            "{shown} has the data of etcd: {IMPORT}. Take another folder with {option}, and copy the keys with \
-             `synod-etcd import`, or give a snapshot of etcd to `synod-etcd init --from`"
+            "{shown} has the data of etcd: {IMPORT}. Take another folder with {option}, and {WAYS_IN}"
         ))
     }
 }
@@ -58,22 +69,21 @@ fn check_own(folder: &Path, has_run: bool, option: &str) -> Result<Option<String
 fn check_named(Named { label, path }: &Named) -> Result<(), String> {
     if has_data_of_etcd(path) {
         return Err(format!(
-            "{label} names {}, which has the data of etcd: {IMPORT}. Leave {label} out, and copy the keys with \
-             `synod-etcd import`, or give a snapshot of etcd to `synod-etcd init --from`",
+            "{label} names {}, which has the data of etcd: {IMPORT}. Leave {label} out, and {WAYS_IN}",
             path.display()
         ));
     }
     Ok(())
 }
 
-/// Checks the folders of a cluster of one, and returns a warning if there is one. `default_of_etcd` is the folder that
-/// etcd would take, if the options name none.
+/// Checks the folders of a start without a command, and returns a warning if there is one. `default_of_etcd` is the
+/// folder that etcd would take, if the options name none.
 pub fn check_alone(
     folder: &Path,
     default_of_etcd: Option<&Path>,
     wal_dir: Option<&Named>,
 ) -> Result<Option<String>, String> {
-    let has_run = config_of_one(folder).exists();
+    let has_run = has_store(folder);
     if !has_run {
         if has_journals(folder) || folder.join("cluster.toml").exists() {
             return Err(format!(
@@ -91,7 +101,7 @@ pub fn check_alone(
 
 /// Refuses to found a store in the folder that a configuration file names, if the folder that it overrules has one.
 pub fn check_overruled(overruled: &Path, named: &Path, option: &str) -> Result<(), String> {
-    if config_of_one(overruled).exists() && !config_of_one(named).exists() {
+    if has_store(overruled) && !has_store(named) {
         return Err(format!(
             "{} has a store, but with {option}, a new one would be founded in {}. Name the folder as data-dir in \
              that file, or leave {option} out",
@@ -112,7 +122,7 @@ pub fn check_node(member: &MemberConfig, named: &[&Named]) -> Result<Option<Stri
             continue;
         }
         check_named(folder)?;
-        if has_journals(&path) || (config_of_one(&path).exists() && !own.starts_with(&path)) {
+        if has_journals(&path) || (has_store(&path) && !own.starts_with(&path)) {
             return Err(format!(
                 "{0} names {1}, which has the data of another member: this one has its data in {2}. Leave {0} out, or \
                  name the folder with --data",

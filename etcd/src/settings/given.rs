@@ -9,6 +9,11 @@ use super::table::{self, Entry, Group, Kind};
 /// The variables of a process, without the empty ones. Templates leave those behind, and etcd takes them for unset.
 pub type Variables = BTreeMap<String, OsString>;
 
+pub fn non_empty(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Variables {
+    let variables = variables.into_iter().filter(|(_, value)| !value.is_empty());
+    variables.map(|(name, value)| (name.to_string_lossy().into_owned(), value)).collect()
+}
+
 /// An option with its value.
 #[derive(Debug)]
 pub struct Given {
@@ -54,6 +59,14 @@ impl Given {
 
 /// Splits arguments into etcd's flags and all others. As in Go, a flag has one dash or two.
 pub fn flags(arguments: Vec<OsString>) -> Result<(Vec<Given>, Vec<OsString>), String> {
+    some_flags(arguments, |_| true)
+}
+
+/// Like [`flags`], but leaves etcd's flags that are not wanted among the others.
+pub fn some_flags(
+    arguments: Vec<OsString>,
+    is_wanted: fn(&Entry) -> bool,
+) -> Result<(Vec<Given>, Vec<OsString>), String> {
     let mut flags = Vec::new();
     let mut others = Vec::new();
     let mut arguments = arguments.into_iter().peekable();
@@ -63,7 +76,9 @@ pub fn flags(arguments: Vec<OsString>) -> Result<(Vec<Given>, Vec<OsString>), St
             others.extend(arguments);
             break;
         }
-        let Some((group, entry, attached)) = flag(&argument) else {
+        let Some((group, entry, attached)) =
+            flag(&argument).filter(|(_, entry, _)| is_wanted(entry))
+        else {
             others.push(argument);
             continue;
         };

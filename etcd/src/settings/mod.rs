@@ -21,11 +21,13 @@ pub use self::folders::config_of_one;
 use self::given::{Given, Variables};
 use self::table::Rule;
 use crate::Error;
+use crate::database::restored::Restored;
 use crate::options::Options;
+use crate::peers::folder::Folder;
+use crate::peers::options::PeerOptions;
 
-const SEVERAL_MEMBERS: &str = "without a command, synod-etcd runs a cluster of one, so each member would get a store of \
-                               its own. Create a cluster with `synod-etcd init NAME --host HOST ...`, and run each \
-                               member with `synod-etcd node`. For a single store, leave the option out";
+const SEVERAL_MEMBERS: &str = "the folder has a cluster of one that was founded without peer URLs, so each member would \
+                               serve a store of its own. Take another --data-dir, or leave the option out";
 
 /// The folder of a cluster of one.
 pub const DEFAULT_DATA_DIR: &str = "default.synod";
@@ -33,19 +35,27 @@ pub const DEFAULT_DATA_DIR: &str = "default.synod";
 /// The options without which more clients are admitted.
 const GUARDS: [&str; 3] = ["trusted-ca-file", "client-crl-file", "client-cert-allowed-hostname"];
 
+/// Each of these options gives a new member a peer URL. Without any, it takes no port but that for clients.
+const OF_PEERS: [&str; 4] =
+    ["initial-cluster", "listen-peer-urls", "initial-advertise-peer-urls", "peer-cert-file"];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// The cluster of one.
+    /// The cluster of one, which has no peer URL.
     Alone,
+    /// A member with [peers](crate::peers).
+    Peer,
     /// The command `node`.
     Node,
 }
 
 #[derive(Debug)]
 pub struct Settings {
-    mode: Mode,
+    pub mode: Mode,
     /// The flags for [`Options`], also those that were given as variables.
     for_clients: Vec<OsString>,
+    /// The same for [`PeerOptions`].
+    for_peers: Vec<OsString>,
     /// The arguments for synod's own command line: those that are not etcd's, and translations such as `--log`.
     pub others: Vec<OsString>,
     warnings: Vec<String>,
@@ -60,21 +70,20 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Reads the arguments after the command. The error has a line for each option that is refused.
+    /// Reads the arguments after the command. The error has a line for each option that is refused. Without a `mode`,
+    /// there is no command, and the options and their folder decide.
     pub fn read(
-        mode: Mode,
+        mode: impl Into<Option<Mode>>,
         arguments: Vec<OsString>,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, Error> {
-        let variables: Variables = variables
-            .into_iter()
-            .filter(|(_, value)| !value.is_empty())
-            .map(|(name, value)| (name.to_string_lossy().into_owned(), value))
-            .collect();
+        let variables = given::non_empty(variables);
         let (mut options, others) = given::flags(arguments)?;
+        let mode = mode.into();
         let mut settings = Settings {
-            mode,
+            mode: mode.unwrap_or(Mode::Alone),
             for_clients: Vec::new(),
+            for_peers: Vec::new(),
             others,
             warnings: given::unknown_variables(&variables),
             has_extensive_metrics: false,
@@ -98,6 +107,7 @@ impl Settings {
             let file = options.remove(place);
             options = settings.read_file(&file, &options)?;
         }
+        settings.mode = mode.unwrap_or_else(|| mode_for(&options));
         let mut refusals = Vec::new();
         for option in options {
             refusals.extend(settings.apply(option, &variables).err());
@@ -125,7 +135,7 @@ impl Settings {
                 file.label()
             ));
         }
-        if self.mode == Mode::Alone {
+        if self.mode != Mode::Node {
             let data_dir = others.iter().rfind(|it| it.group.rule == Rule::DataDir);
             let [overruled, named] = [data_dir, in_file("data-dir")]
                 .map(|option| option.map_or(DEFAULT_DATA_DIR.as_ref(), |it| Path::new(&it.value)));
@@ -160,7 +170,7 @@ impl Settings {
             Rule::Metrics | Rule::ConfigFile => self.warn(&option, reason),
             Rule::DataDir => {
                 match self.mode {
-                    Mode::Alone => self.pass_on("data-dir", &option.value),
+                    Mode::Alone | Mode::Peer => self.pass_on("data-dir", &option.value),
                     Mode::Node => self.warn(&option, reason),
                 }
                 self.data_dir = Some(Named { label, path: option.value.into() });
@@ -168,6 +178,11 @@ impl Settings {
             Rule::WalDir => {
                 self.warn(&option, reason);
                 self.wal_dir = Some(Named { label, path: option.value.into() });
+            }
+            Rule::Peer | Rule::Name | Rule::InitialCluster | Rule::ClusterState
+                if self.mode == Mode::Peer =>
+            {
+                self.for_peers.push(flag(option.name(), &option.value));
             }
             Rule::Name => self.name = Some(option),
             Rule::InitialCluster => {
@@ -178,11 +193,12 @@ impl Settings {
                 self.initial_cluster = Some((label, names.map(str::to_owned).collect()));
             }
             _ if option.entry.is_met_anyway(&value) => {}
-            Rule::Join if self.mode == Mode::Alone => {
+            Rule::ClusterState if self.mode == Mode::Alone => {
                 return Err(format!("{label} tells of other members: {SEVERAL_MEMBERS}"));
             }
-            Rule::Join | Rule::Warn => self.warn(&option, reason),
-            Rule::Refuse => return Err(format!("{label} is refused: {reason}")),
+            Rule::Discovery if self.mode == Mode::Node => self.warn(&option, reason),
+            Rule::Peer | Rule::ClusterState | Rule::Warn => self.warn(&option, reason),
+            Rule::Discovery | Rule::Refuse => return Err(format!("{label} is refused: {reason}")),
         }
         Ok(())
     }
@@ -235,37 +251,62 @@ impl Settings {
 
     /// Parses the options for clients. The error is clap's if a value is wrong.
     pub fn options(&mut self) -> Result<Options, Error> {
-        let command = Options::augment_args(clap::Command::new("synod-etcd"))
-            .no_binary_name(true)
-            // The variables are among the flags by now. clap would take an empty one for a value.
-            .mut_args(|argument| argument.env(None));
-        let mut options =
-            Options::from_arg_matches(&command.try_get_matches_from(&self.for_clients)?)?;
-        options.limits.has_extensive_metrics = self.has_extensive_metrics;
+        let mut options: Options = parse(&self.for_clients)?;
+        options.limits.has_extensive_metrics =
+            // One flag cannot have both an address and the word `extensive`.
+            self.has_extensive_metrics || self.has_other("--metrics");
         self.warnings.extend(options.warnings());
         Ok(options)
     }
 
+    pub fn peer_options(&self) -> Result<PeerOptions, Error> {
+        parse(&self.for_peers)
+    }
+
+    /// Returns the folder of a member with peers, and what etcd's tool has restored there for its first start.
+    pub fn check_peer(&mut self, name: &str) -> Result<(PathBuf, Option<Restored>), Error> {
+        let folder = self
+            .data_dir
+            .as_ref()
+            .map_or_else(|| default_of_etcd(name.as_ref()), |it| it.path.clone());
+        self.warn_of_other_config(&folder, &Folder::within(&folder).config_file());
+        if !Folder::within(&folder).exists()
+            && let Some(restored) =
+                Restored::find(&folder, self.wal_dir.as_ref().map(|it| &*it.path))
+        {
+            return Ok((folder, Some(restored)));
+        }
+        self.warnings.extend(folders::check_alone(&folder, None, self.wal_dir.as_ref())?);
+        Ok((folder, None))
+    }
+
+    pub fn add_warnings(&mut self, warnings: Vec<String>) {
+        self.warnings.extend(warnings);
+    }
+
     /// Checks the folder of a cluster of one, before it is founded or opened.
     pub fn check_alone(&mut self, folder: &Path) -> Result<(), Error> {
-        let mut default_of_etcd =
-            self.name.as_ref().map_or("default".into(), |name| name.value.clone());
-        default_of_etcd.push(".etcd");
-        let default_of_etcd = self.data_dir.is_none().then_some(Path::new(&default_of_etcd));
+        let default_of_etcd =
+            default_of_etcd(self.name.as_ref().map_or("default".as_ref(), |name| &name.value));
+        let default_of_etcd = self.data_dir.is_none().then_some(&*default_of_etcd);
         self.warnings.extend(folders::check_alone(folder, default_of_etcd, self.wal_dir.as_ref())?);
-        let own = config_of_one(folder).canonicalize().ok();
+        self.warn_of_other_config(folder, &config_of_one(folder));
+        Ok(())
+    }
+
+    fn warn_of_other_config(&mut self, folder: &Path, own: &Path) {
+        let own = own.canonicalize().ok();
         if self
             .config
             .as_ref()
             .is_some_and(|config| own.is_none() || config.canonicalize().ok() != own)
         {
             self.warnings.push(format!(
-                "SYNOD_CONFIG has no effect: this is the cluster of one in {}. `synod-etcd node NAME` runs a member of \
-                 the other cluster",
+                "SYNOD_CONFIG has no effect: this is the member in {}. `synod-etcd node NAME` runs a member of the \
+                 other cluster",
                 folder.display()
             ));
         }
-        Ok(())
     }
 
     /// Returns the warnings so far. One of them may say why a start fails.
@@ -290,6 +331,58 @@ impl Settings {
         }
         Ok(self.warnings)
     }
+}
+
+/// Decides how a member without a command starts. One that has run goes on as it has begun.
+fn mode_for(options: &[Given]) -> Mode {
+    let value = |name| options.iter().rfind(|option| option.name() == name).map(|it| &*it.value);
+    let data_dir = value("data-dir").map(Path::new);
+    if config_of_one(data_dir.unwrap_or(DEFAULT_DATA_DIR.as_ref())).exists() {
+        return Mode::Alone;
+    }
+    let default = default_of_etcd(value("name").unwrap_or("default".as_ref()));
+    let data_dir = data_dir.unwrap_or(&default);
+    let has_peers = OF_PEERS.into_iter().any(|name| value(name).is_some())
+        || value("initial-cluster-state").is_some_and(|state| state != "new")
+        || Folder::within(data_dir).exists()
+        || Restored::find(data_dir, value("wal-dir").map(Path::new)).is_some();
+    if has_peers { Mode::Peer } else { Mode::Alone }
+}
+
+/// Returns the folder that etcd takes for the member with this name.
+fn default_of_etcd(name: &OsStr) -> PathBuf {
+    let mut folder = name.to_owned();
+    folder.push(".etcd");
+    folder.into()
+}
+
+/// Parses flags. The error is clap's if a value is wrong.
+fn parse<T: Args + FromArgMatches>(flags: &[OsString]) -> Result<T, Error> {
+    let command = T::augment_args(clap::Command::new("synod-etcd"))
+        .no_binary_name(true)
+        // The variables are among the flags by now. clap would take an empty one for a value.
+        .mut_args(|argument| argument.env(None));
+    Ok(T::from_arg_matches(&command.try_get_matches_from(flags)?)?)
+}
+
+/// Takes the certificates of peers out of the arguments of a tool, such as `status`, or finds them among the variables.
+/// Returns the other arguments too.
+pub fn peer_options_of_tool(
+    arguments: Vec<OsString>,
+    variables: impl IntoIterator<Item = (OsString, OsString)>,
+) -> Result<(PeerOptions, Vec<OsString>), Error> {
+    let is_wanted =
+        |option: &Given| option.group.rule == Rule::Peer && option.name().starts_with("peer-");
+    let (mut options, others) =
+        given::some_flags(arguments, |entry| entry.name.starts_with("peer-"))?;
+    for variable in given::variables(&given::non_empty(variables)).filter(is_wanted) {
+        if options.iter().all(|option| option.name() != variable.name()) {
+            options.push(variable);
+        }
+    }
+    let flags: Vec<OsString> =
+        options.iter().map(|option| flag(option.name(), &option.value)).collect();
+    Ok((parse(&flags)?, others))
 }
 
 /// Returns `--name=value`, in which the value may begin with a dash.

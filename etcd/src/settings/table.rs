@@ -17,16 +17,21 @@ pub enum Rule {
     Metrics,
     /// The file that it names takes the place of all other options.
     ConfigFile,
-    /// The cluster of one obeys it. For `node`, it depends on [what the folder has](super::folders).
+    /// Without a command it is obeyed. For `node`, it depends on [what the folder has](super::folders).
     DataDir,
     /// A warning, unless the folder has the data of etcd.
     WalDir,
-    /// A warning, unless it is the name that the member has.
+    /// It is one of the [`PeerOptions`](crate::peers::options::PeerOptions), as are the next three. A member without
+    /// peers warns of it.
+    Peer,
+    /// There is no warning if it is the name that the member has.
     Name,
-    /// Like `Join` if it names several members, and otherwise a warning.
+    /// The cluster of one refuses it if it names other members.
     InitialCluster,
-    /// It tells of other members. The cluster of one refuses it, and `node` warns.
-    Join,
+    /// The cluster of one refuses to join another.
+    ClusterState,
+    /// It tells of other members in a way that is not supported. Only `node` starts with it, and warns.
+    Discovery,
     Warn,
     Refuse,
 }
@@ -88,6 +93,8 @@ const fn switch(name: &'static str, met: bool) -> Entry {
 const MEMBERS: &str = "the members are those of the cluster's file, which `synod-etcd init` writes and \
                        `synod-etcd member` changes";
 
+const NO_DISCOVERY: &str = "synod-etcd has no discovery: list the members with --initial-cluster";
+
 pub const TABLE: &[Group] = &[
     Group {
         rule: Rule::Obey,
@@ -145,10 +152,15 @@ pub const TABLE: &[Group] = &[
     },
     Group { rule: Rule::InitialCluster, reason: MEMBERS, entries: &[text("initial-cluster")] },
     Group {
-        rule: Rule::Join,
+        rule: Rule::ClusterState,
         reason: MEMBERS,
+        entries: &[unless("initial-cluster-state", &["new"])],
+    },
+    Group { rule: Rule::Peer, reason: MEMBERS, entries: &[text("initial-cluster-token")] },
+    Group {
+        rule: Rule::Discovery,
+        reason: NO_DISCOVERY,
         entries: &[
-            unless("initial-cluster-state", &["new"]),
             text("discovery"),
             text("discovery-srv"),
             text("discovery-endpoints"),
@@ -168,9 +180,8 @@ pub const TABLE: &[Group] = &[
     },
     Group {
         rule: Rule::Warn,
-        reason: MEMBERS,
+        reason: NO_DISCOVERY,
         entries: &[
-            text("initial-cluster-token"),
             text("discovery-fallback"),
             text("discovery-proxy"),
             text("discovery-srv-name"),
@@ -185,23 +196,26 @@ pub const TABLE: &[Group] = &[
             text("discovery-cacert"),
             text("discovery-user"),
             text("discovery-password"),
-            switch("strict-reconfig-check", true),
-            text("max-learners"),
         ],
     },
     Group {
         rule: Rule::Warn,
-        reason: "members talk over UDP, at the addresses in the cluster's file",
-        entries: &[
-            text("listen-peer-urls"),
-            text("initial-advertise-peer-urls"),
-            text("raft-read-timeout"),
-            text("raft-write-timeout"),
-        ],
+        reason: "each change of members is checked, and learners have no limit of their own",
+        entries: &[switch("strict-reconfig-check", true), text("max-learners")],
+    },
+    Group {
+        rule: Rule::Peer,
+        reason: "this member has its addresses from the cluster's file",
+        entries: &[text("listen-peer-urls"), text("initial-advertise-peer-urls")],
     },
     Group {
         rule: Rule::Warn,
-        reason: "members know each other by cluster.keys, and encrypt only if their key is made with --encrypted",
+        reason: "members talk over QUIC, whose timeouts follow the round trip",
+        entries: &[text("raft-read-timeout"), text("raft-write-timeout")],
+    },
+    Group {
+        rule: Rule::Peer,
+        reason: "without peer URLs, members know each other by cluster.keys",
         entries: &[
             text("peer-cert-file"),
             text("peer-key-file"),
@@ -223,14 +237,14 @@ pub const TABLE: &[Group] = &[
         entries: &[switch("force-new-cluster", false)],
     },
     Group {
+        rule: Rule::Peer,
+        reason: "without peer URLs, elections follow [timing] in the cluster's file",
+        entries: &[text("heartbeat-interval"), text("election-timeout")],
+    },
+    Group {
         rule: Rule::Warn,
-        reason: "elections follow [timing] in the cluster's file",
-        entries: &[
-            text("heartbeat-interval"),
-            text("election-timeout"),
-            switch("initial-election-tick-advance", false),
-            switch("pre-vote", true),
-        ],
+        reason: "a member always waits for the election timeout, and then asks whether it could win",
+        entries: &[switch("initial-election-tick-advance", false), switch("pre-vote", true)],
     },
     Group {
         rule: Rule::Warn,

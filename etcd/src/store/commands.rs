@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::api::*;
 
 messages! {
-    /// An entry of the log. One of the fields from `txn` to `auth` is set.
+    /// An entry of the log. One of the fields from `txn` to `auth` is set, or `plan`.
     Command {
         /// The size of the store above which the command is refused. Only commands that add data have it. It travels
         /// with the command, so that members with different options still decide alike.
@@ -24,7 +24,7 @@ messages! {
         time_to_live: Option<LeaseId> = 9, message optional;
         alarm: Option<AlarmRequest> = 10, message optional;
         /// Records the URLs of a member, for `MemberList`.
-        publish: Option<Member> = 11, message optional;
+        publish: Option<Published> = 11, message optional;
         import: Option<Import> = 12, message optional;
         /// True in the command that each new primary proposes.
         elected: bool = 13, bool;
@@ -34,6 +34,26 @@ messages! {
         auth: Option<AuthChange> = 15, message optional;
         /// The command of an anonymous client has none.
         caller: Option<Caller> = 16, message optional;
+        plan: Option<Plan> = 17, message optional;
+    }
+    /// What a member says of itself. Its first five fields are those of a [`Member`], and `name` is synod's.
+    Published {
+        id: u64 = 1, uint64;
+        name: String = 2, string;
+        peer_urls: Vec<String> = 3, string repeated;
+        client_urls: Vec<String> = 4, string repeated;
+        is_learner: bool = 5, bool;
+        /// The value of `--name`. Only a member with options for peers has it, and none of these runs beside 0.1.3.
+        etcd_name: String = 6, string;
+    }
+    /// See [`plans`](super::plans).
+    Plan {
+        /// synod's name for the member.
+        name: String = 1, string;
+        stage: i32 = 2, int32;
+        peer_urls: Vec<String> = 3, string repeated;
+        is_learner: bool = 4, bool;
+        etcd_name: String = 5, string;
     }
     /// Who has made a request. A caller without any field is anonymous.
     Caller {
@@ -135,7 +155,7 @@ messages! {
         /// The time of the last command, in milliseconds since 1970.
         time: u64 = 2, uint64;
         alarms: Vec<AlarmMember> = 3, message repeated;
-        members: Vec<Member> = 4, message repeated;
+        members: Vec<Published> = 4, message repeated;
         /// The id of the import that has begun and not ended.
         import: u64 = 5, uint64;
         /// A compacted revision, and the time from which the history before it may be freed.
@@ -145,6 +165,7 @@ messages! {
         is_new_term: bool = 8, bool;
         /// It starts with the first tick of version 1. Until then, leases age by the log's time.
         lease_clock: Option<LeaseClock> = 9, message optional;
+        plans: Vec<Plan> = 10, message repeated;
     }
     /// The clock by which leases age. It stands still during an outage.
     LeaseClock {

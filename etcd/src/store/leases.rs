@@ -39,6 +39,11 @@ impl Leases {
         self.all.iter().map(|(id, lease)| (*id, *lease))
     }
 
+    /// Returns the ids in the order in which the leases end, if `all_renewed` extends none.
+    pub fn by_deadline(&self) -> impl Iterator<Item = i64> {
+        self.deadlines.iter().map(|(_, id)| *id)
+    }
+
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }

@@ -6,7 +6,7 @@
 //! Whatever happens without a client happens in a **tick**: a command that the primary proposes when something is
 //! [due](StateMachine::due). A tick ends leases and frees memory, a batch at a time.
 //!
-//! | version | after an outage or an election, a lease | changes of users and roles |
+//! | version | after an outage or an election, a lease | changes of users and roles, and plans for members |
 //! | --- | --- | --- |
 //! | 0 | has its whole time again | are ignored |
 //! | 1 | has the time that it had before | take effect |
@@ -19,6 +19,7 @@ pub mod history_index;
 pub mod keys;
 mod lease_clock;
 pub mod leases;
+pub mod plans;
 mod response;
 mod snapshot;
 pub mod span;
@@ -87,6 +88,11 @@ impl Store {
         self.version >= 1
     }
 
+    /// Returns true once all members know [plans].
+    pub fn supports_plans(&self) -> bool {
+        self.version >= 1
+    }
+
     /// Runs a command whose encoding has this length.
     fn run(&mut self, command: Command, length: usize, context: Context) -> Result<Reply> {
         let now = (context.time.as_millis() as u64).max(command.tick_time).max(self.meta.time);
@@ -97,9 +103,11 @@ impl Store {
         if command.elected {
             self.on_election();
         } else if let Some(member) = command.publish {
-            self.meta.members.retain(|known| known.name != member.name);
-            self.meta.members.insert(0, member);
-            self.meta.members.truncate(MAX_MEMBERS);
+            self.meta.publish(member);
+        } else if self.supports_plans()
+            && let Some(plan) = command.plan
+        {
+            self.meta.advance_plan(plan)?;
         } else if let Some(step) = command.import {
             self.import(step, self.lease_time(now))?;
         } else if let Some(request) = command.alarm {
@@ -412,6 +420,11 @@ impl StateMachine for Store {
 
     fn may_grow(&self, command: &[u8]) -> bool {
         command.first() == Some(&QUOTA_KEY)
+    }
+
+    /// The log has the data of all users, and a command says itself who has given it.
+    fn admits_clients(&self) -> bool {
+        !self.auth.is_enabled
     }
 
     fn size(&self) -> u64 {

@@ -1,6 +1,8 @@
 //! TLS for both ends of a connection.
 
 pub mod files;
+mod hosts;
+pub mod peers;
 mod policy;
 mod verify;
 pub mod x509;
@@ -19,13 +21,11 @@ use tokio_rustls::rustls::{self, AlertDescription, CertificateError, ClientConfi
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use self::files::{File, Kind, Watched};
-pub use self::policy::Policy;
+pub use self::policy::{Policy, host_name};
 use self::verify::{Clients, Revoked, Servers, Trusted};
 use self::x509::{Certificate, SUPPORTED_KEYS};
 use crate::Error;
 
-/// The name of the finding for files that cannot be used.
-const FINDING: &str = "certificates";
 /// The time between two readings of the files while no client connects.
 const PERIOD: Duration = Duration::from_secs(5);
 
@@ -34,45 +34,62 @@ fn provider() -> Arc<CryptoProvider> {
     ring::default_provider().into()
 }
 
-/// Reads a chain of certificates, and the key of the first one.
-fn identity([cert, key]: &[File; 2]) -> Result<CertifiedKey, String> {
-    let mut chain = Vec::new();
-    for object in cert.objects(Kind::Certificate)? {
-        if object.kind != Kind::Certificate {
-            continue;
+/// A chain of certificates, and the key of the first one.
+struct Identity {
+    certified: Arc<CertifiedKey>,
+    /// The same key in DER, for QUIC.
+    private_key: Vec<u8>,
+}
+
+impl Identity {
+    fn parse([cert, key]: &[File; 2]) -> Result<Self, String> {
+        let mut chain = Vec::new();
+        for object in cert.objects(Kind::Certificate)? {
+            if object.kind != Kind::Certificate {
+                continue;
+            }
+            let certificate = Certificate::parse(&object.der)
+                .ok_or_else(|| cert.error("a certificate is malformed"))?;
+            if chain.is_empty() {
+                certificate.check_holder().map_err(|why| cert.error(why))?;
+            }
+            chain.push(CertificateDer::from(object.der));
         }
-        let certificate = Certificate::parse(&object.der)
-            .ok_or_else(|| cert.error("a certificate is malformed"))?;
-        if chain.is_empty() {
-            certificate.check_holder().map_err(|why| cert.error(why))?;
+        let mut why = String::new();
+        for object in key.objects(Kind::PrivateKey)? {
+            if object.kind != Kind::PrivateKey {
+                continue;
+            }
+            let der = PrivateKeyDer::try_from(object.der.clone()).map_err(|why| key.error(why))?;
+            why = match CertifiedKey::from_der(chain.clone(), der, &provider()) {
+                Ok(certified) => {
+                    return Ok(Identity { certified: certified.into(), private_key: object.der });
+                }
+                Err(rustls::Error::InconsistentKeys(_)) => {
+                    "it is that of another certificate".into()
+                }
+                Err(why) => why.to_string(),
+            };
         }
-        chain.push(CertificateDer::from(object.der));
+        Err(key.error(format_args!("the key cannot be used with {}", cert.error(why))))
     }
-    let mut why = String::new();
-    for object in key.objects(Kind::PrivateKey)? {
-        if object.kind != Kind::PrivateKey {
-            continue;
-        }
-        let der = PrivateKeyDer::try_from(object.der).map_err(|why| key.error(why))?;
-        why = match CertifiedKey::from_der(chain.clone(), der, &provider()) {
-            Ok(identity) => return Ok(identity),
-            Err(rustls::Error::InconsistentKeys(_)) => "it is that of another certificate".into(),
-            Err(why) => why.to_string(),
-        };
-    }
-    Err(key.error(format_args!("the key cannot be used with {}", cert.error(why))))
 }
 
 /// Returns the client's end of TLS. `own` has the paths of the certificate and the key that it shows.
 pub fn connector(trusted: &Path, own: Option<(&Path, &Path)>) -> Result<TlsConnector, Error> {
     let trusted = Trusted::parse(&[File::read(trusted)?])?;
+    let own = own.map(|(cert, key)| Identity::parse(&[File::read(cert)?, File::read(key)?]));
+    connector_with(trusted.into(), own.transpose()?.as_ref())
+}
+
+fn connector_with(trusted: Arc<Trusted>, own: Option<&Identity>) -> Result<TlsConnector, Error> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Servers { trusted }));
     let mut config = match own {
-        Some((cert, key)) => {
-            let identity = identity(&[File::read(cert)?, File::read(key)?])?;
+        Some(own) => {
+            let identity = Arc::clone(&own.certified);
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
         }
         None => builder.with_no_client_auth(),
@@ -114,7 +131,7 @@ pub struct Files {
 
 /// The contents of the files. Each is reloaded by itself, so that an unreadable key does not hold up a revocation.
 struct Parts {
-    identity: Watched<CertifiedKey, 2>,
+    identity: Watched<Identity, 2>,
     trusted: Option<Watched<Trusted, 1>>,
     revoked: Option<Watched<Revoked, 1>>,
     policy: Policy,
@@ -143,7 +160,7 @@ impl Parts {
                 names: self.policy.client_cert_allowed_hostname.clone(),
             })),
         };
-        let identity = SingleCertAndKey::from(Arc::clone(&self.identity.value));
+        let identity = SingleCertAndKey::from(Arc::clone(&self.identity.value.certified));
         let mut config = builder.with_cert_resolver(Arc::new(identity));
         config.alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
         if self.trusted.is_some() {
@@ -166,7 +183,7 @@ struct Loaded {
 impl Acceptor {
     pub fn new(files: Files) -> Result<Self, Error> {
         let parts = Parts {
-            identity: Watched::new([files.cert, files.key], identity)?,
+            identity: Watched::new([files.cert, files.key], Identity::parse)?,
             trusted: files.trusted.map(|path| Watched::new([path], Trusted::parse)).transpose()?,
             revoked: files.revoked.map(|path| Watched::new([path], Revoked::parse)).transpose()?,
             policy: files.policy,
@@ -200,16 +217,16 @@ impl Acceptor {
     }
 
     /// Keeps a finding raised while a file cannot be used: a certificate may then expire, or a revoked client be served.
-    pub async fn report(self: Arc<Self>, reporter: Reporter) {
+    pub async fn report(self: Arc<Self>, reporter: Reporter, finding: &'static str) {
         let mut had_problem = false;
         loop {
             tokio::time::sleep(PERIOD).await;
             self.current();
             let problem = self.problem();
             match &problem {
-                None => reporter.clear(FINDING),
+                None => reporter.clear(finding),
                 Some(message) if had_problem => {
-                    reporter.raise(FINDING, HealthState::Degraded, message)
+                    reporter.raise(finding, HealthState::Degraded, message)
                 }
                 // A renewal writes one file after the other, so a problem counts only if the next reading has one too.
                 Some(_) => {}

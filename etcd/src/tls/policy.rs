@@ -36,7 +36,7 @@ enum Version {
     Tls13,
 }
 
-fn host_name(text: &str) -> Result<ServerName<'static>, &'static str> {
+pub fn host_name(text: &str) -> Result<ServerName<'static>, &'static str> {
     ServerName::try_from(text.trim().to_owned()).map_err(|_| "it is no host name and no IP address")
 }
 
@@ -47,6 +47,11 @@ fn is_name_of(name: &str, suite: &SupportedCipherSuite) -> bool {
 }
 
 impl Policy {
+    /// Peers always use TLS 1.3, because QUIC has no other.
+    pub fn for_peers() -> Self {
+        Policy { tls_min_version: Some(Version::Tls13), ..Policy::default() }
+    }
+
     /// As in Go, the list of suites does not apply to TLS 1.3.
     fn allows(&self, suite: &SupportedCipherSuite) -> bool {
         if suite.tls13().is_some() {

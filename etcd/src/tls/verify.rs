@@ -1,4 +1,4 @@
-//! Decides whether the certificate of a client, or of an etcd to import from, is trusted.
+//! Decides whether the certificate of a client, of a peer, or of an etcd to import from is trusted.
 //!
 //! The crate webpki finds a path and checks its signatures. It differs from etcd in two ways, which this file makes up
 //! for. It takes any trusted certificate for an authority, even one that has expired or may not sign. And it refuses a
@@ -93,6 +93,20 @@ impl Trusted {
     /// Says which of the certificates can admit nobody, because of their keys.
     pub fn unusable(&self) -> impl Iterator<Item = String> {
         self.certificates.iter().filter_map(|(_, certificate)| certificate.check_key().err())
+    }
+
+    /// Checks the chain of another member, and returns that member's certificate.
+    pub fn verify_peer(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        is_of_client: bool,
+        revoked: &Revoked,
+    ) -> Result<Certificate, String> {
+        let mut chain =
+            self.verify(own, intermediates, Usage { is_of_client, now: UnixTime::now() })?;
+        revoked.check(&chain)?;
+        Ok(chain.swap_remove(0))
     }
 
     /// Checks the chain that a peer has shown, and returns its parsed certificates.
@@ -296,7 +310,7 @@ impl ClientCertVerifier for Clients {
 /// Verifies servers.
 #[derive(Debug)]
 pub struct Servers {
-    pub trusted: Trusted,
+    pub trusted: Arc<Trusted>,
 }
 
 impl ServerCertVerifier for Servers {

@@ -14,6 +14,7 @@ pub const CLIENT_AUTH: ObjectIdentifier = oid("1.3.6.1.5.5.7.3.2");
 const ANY_PURPOSE: ObjectIdentifier = oid("2.5.29.37.0");
 const COMMON_NAME: ObjectIdentifier = oid("2.5.4.3");
 const KEY_USAGE: ObjectIdentifier = oid("2.5.29.15");
+const ALTERNATIVE_NAMES: ObjectIdentifier = oid("2.5.29.17");
 const BASIC_CONSTRAINTS: ObjectIdentifier = oid("2.5.29.19");
 const EXTENDED_KEY_USAGE: ObjectIdentifier = oid("2.5.29.37");
 const RSA: ObjectIdentifier = oid("1.2.840.113549.1.1.1");
@@ -23,7 +24,7 @@ const KNOWN_EXTENSIONS: [ObjectIdentifier; 10] = [
     KEY_USAGE,
     BASIC_CONSTRAINTS,
     EXTENDED_KEY_USAGE,
-    oid("2.5.29.17"),
+    ALTERNATIVE_NAMES,
     oid("2.5.29.30"),
     oid("2.5.29.31"),
     oid("2.5.29.32"),
@@ -82,6 +83,7 @@ pub struct Certificate {
     purposes: Vec<ObjectIdentifier>,
     /// True if it has a critical extension that is not known, which may restrict it in any way.
     pub has_unknown_restriction: bool,
+    pub has_alternative_names: bool,
 }
 
 impl Certificate {
@@ -125,6 +127,7 @@ impl Certificate {
         let is_critical = flags.iter().any(|flag| flag.value() != [0]);
         let is_known = id.is_some_and(|id| KNOWN_EXTENSIONS.contains(&id));
         self.has_unknown_restriction |= is_critical && !is_known;
+        self.has_alternative_names |= id == Some(ALTERNATIVE_NAMES);
         let value = AnyRef::from_der(value.value()).ok();
         if id == Some(BASIC_CONSTRAINTS) {
             for field in children(value?)? {

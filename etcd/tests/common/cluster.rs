@@ -17,6 +17,13 @@ pub const PROGRAM: &str = env!("CARGO_BIN_EXE_synod-etcd");
 pub const WATCH: &str = "etcdserverpb.Watch/Watch";
 pub const KEEP_ALIVE: &str = "etcdserverpb.Lease/LeaseKeepAlive";
 
+pub const EXISTING: &str = "--initial-cluster-state=existing";
+
+/// Returns the `--name` of a member with peers. Like the names of many hosts, it is none that synod would take.
+pub fn peer_name(n: usize) -> String {
+    format!("n{}.example.org", n + 1)
+}
+
 /// Asks until there is an answer, for at most a minute.
 pub async fn eventually<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     let (began, mut pause) = (Instant::now(), tokio::time::interval(Duration::from_millis(20)));
@@ -49,7 +56,17 @@ pub struct Cluster {
     pub folder: TempDir,
     pub port: u16,
     pub options: Vec<String>,
-    is_etcd: bool,
+    kind: Kind,
+    peer_scheme: &'static str,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// Members of synod-etcd under `node`.
+    Nodes,
+    /// Members of synod-etcd with etcd's options for peers.
+    Peers,
+    Etcd,
 }
 
 impl Cluster {
@@ -62,7 +79,8 @@ impl Cluster {
             folder: TempDir::new().unwrap(),
             port: free_ports(),
             options,
-            is_etcd: false,
+            kind: Kind::Nodes,
+            peer_scheme: "http",
         }
     }
 
@@ -81,8 +99,97 @@ impl Cluster {
 
     /// Lets the members be the program `etcd`.
     pub fn for_etcd(mut self) -> Self {
-        self.is_etcd = true;
+        self.kind = Kind::Etcd;
         self
+    }
+
+    pub async fn of_peers(size: usize, options: &[&str]) -> Self {
+        let mut cluster = Cluster::empty(size, options).for_peers();
+        cluster.start_all().await;
+        cluster
+    }
+
+    /// Lets the members start as those of etcd do.
+    pub fn for_peers(mut self) -> Self {
+        self.kind = Kind::Peers;
+        self
+    }
+
+    pub fn with_https_for_peers(mut self) -> Self {
+        self.peer_scheme = "https";
+        self
+    }
+
+    pub fn has_peers(&self) -> bool {
+        self.kind == Kind::Peers
+    }
+
+    pub fn peer_url(&self, n: usize) -> String {
+        format!("{}://127.0.0.1:{}", self.peer_scheme, self.url(n + 8).port)
+    }
+
+    /// The folder of a member with peers.
+    pub fn data_dir(&self, n: usize) -> PathBuf {
+        self.path(&format!("{}.etcd", peer_name(n)))
+    }
+
+    /// Starts a member with peers. Its `--initial-cluster` names these members, if there are any.
+    pub fn run_among(&mut self, n: usize, members: &[usize], more: &[&str]) {
+        let list: Vec<_> =
+            members.iter().map(|n| format!("{}={}", peer_name(*n), self.peer_url(*n))).collect();
+        let line = format!(
+            "--name={} --listen-client-urls={} --listen-peer-urls={} --initial-cluster={}",
+            peer_name(n),
+            self.url(n),
+            self.peer_url(n),
+            list.join(",")
+        );
+        self.spawn(n, PROGRAM, &line.split(' ').chain(more.iter().copied()).collect::<Vec<_>>());
+    }
+
+    pub fn wipe(&mut self, n: usize) {
+        self.kill(n);
+        fs::remove_dir_all(self.data_dir(n)).unwrap();
+    }
+
+    /// Removes a member with peers whose folder is gone, adds it again, and waits until it votes.
+    pub async fn replace_by_api(&mut self, n: usize) {
+        let etcd = self.client((n + 1) % self.members.len()).await;
+        let peer_urls = vec![self.peer_url(n)];
+        let find = async || {
+            let list = etcd.members(MemberListRequest { linearizable: true }).await.ok()?;
+            Some(list.members.into_iter().find(|member| member.peer_urls == peer_urls))
+        };
+        let remove = async || match find().await? {
+            Some(Member { id, .. }) => etcd.remove_member(MemberId { id }).await.ok().map(drop),
+            None => Some(()),
+        };
+        eventually("the member is removed", remove).await;
+        let add = async || {
+            let _ = etcd
+                .add_member(MemberAddRequest { peer_urls: peer_urls.clone(), is_learner: false })
+                .await;
+            find().await?
+        };
+        eventually("the member is added", add).await;
+        self.run(n, &[EXISTING]);
+        eventually("the member has joined", async || {
+            find().await?.filter(|it| !it.name.is_empty())
+        })
+        .await;
+    }
+
+    pub fn log(&self, n: usize) -> String {
+        fs::read_to_string(self.path(&format!("{n}.log"))).unwrap_or_default()
+    }
+
+    pub async fn log_with(&self, n: usize, words: &str) -> String {
+        eventually(words, async || Some(self.log(n)).filter(|log| log.contains(words))).await
+    }
+
+    /// Waits until the member has ended.
+    pub async fn exit_code(&mut self, n: usize) -> Option<i32> {
+        eventually("the member ends", async || self.exit_status(n)).await.code()
     }
 
     pub fn init(&self, more: &[&str]) {
@@ -146,7 +253,9 @@ impl Cluster {
 
     pub fn run(&mut self, n: usize, more: &[&str]) {
         let (name, url) = (format!("n{}", n + 1), self.url(n).to_string());
-        if !self.is_etcd {
+        if self.kind == Kind::Peers {
+            return self.run_among(n, &Vec::from_iter(0..self.members.len()), more);
+        } else if self.kind == Kind::Nodes {
             return self.spawn(
                 n,
                 PROGRAM,
@@ -241,8 +350,8 @@ impl Drop for Cluster {
         for n in 0..self.members.len() {
             self.kill(n);
             if std::thread::panicking() {
-                let log = fs::read_to_string(self.path(&format!("{n}.log"))).unwrap_or_default();
-                log.lines()
+                self.log(n)
+                    .lines()
                     .rev()
                     .take(15)
                     .collect::<Vec<_>>()
@@ -279,6 +388,10 @@ calls! {
     time_to_live "etcdserverpb.Lease/LeaseTimeToLive" LeaseTimeToLiveRequest => LeaseResponse;
     leases "etcdserverpb.Lease/LeaseLeases" Empty => LeaseLeasesResponse;
     members "etcdserverpb.Cluster/MemberList" MemberListRequest => MemberListResponse;
+    add_member "etcdserverpb.Cluster/MemberAdd" MemberAddRequest => MemberAddResponse;
+    remove_member "etcdserverpb.Cluster/MemberRemove" MemberId => MemberListResponse;
+    update_member "etcdserverpb.Cluster/MemberUpdate" MemberUpdateRequest => MemberListResponse;
+    promote_member "etcdserverpb.Cluster/MemberPromote" MemberId => MemberListResponse;
     alarm "etcdserverpb.Maintenance/Alarm" AlarmRequest => AlarmResponse;
     hash "etcdserverpb.Maintenance/HashKV" HashKvRequest => HashKvResponse;
     move_leader "etcdserverpb.Maintenance/MoveLeader" MoveLeaderRequest => Acknowledgement;

@@ -1,4 +1,4 @@
-//! Kills, stops and replaces members while clients write, read, watch and lock. `SYNOD_ROUNDS` and `SYNOD_SEED` choose how.
+//! Kills, stops, cuts off and replaces members while clients write, read, watch and lock. `SYNOD_ROUNDS` and `SYNOD_SEED` choose how.
 //!
 //! Revisions tell the order in which requests claim to have taken effect. The history is linearizable if this order
 //! explains each response and respects real time.
@@ -252,13 +252,33 @@ fn judge(History { calls, log, holds, .. }: &History) -> std::result::Result<(),
         .try_for_each(|two| require(two[0].1 <= two[1].0, "the lock has two holders", &two))
 }
 
+fn nft(command: &str) {
+    assert!(std::process::Command::new("nft").arg(command).status().unwrap().success());
+}
+
 async fn disturb(mut cluster: Cluster, world: &World, random: &mut Rng) -> Cluster {
     let (primary, any) = (cluster.primary().await, random.usize(..3));
     let victim = if random.bool() { primary } else { any };
     let mut pause =
         interval(Duration::from_millis(random.u64(100..if victim == any { 900 } else { 2800 })));
     pause.tick().await;
-    match random.u8(..20) {
+    match random.u8(..if cluster.has_peers() { 30 } else { 20 }) {
+        kind if kind < 3 && cluster.has_peers() => {
+            cluster.wipe(victim);
+            cluster.replace_by_api(victim).await;
+        }
+        kind @ 20.. => {
+            let port = cluster.url(victim + 8).port;
+            let directions =
+                [&["sport", "dport"][..], &["sport"], &["dport"]][usize::from(kind % 3)];
+            let rules: String =
+                directions.iter().map(|side| format!("udp {side} {port} drop; ")).collect();
+            nft(&format!(
+                "table inet cut {{ chain input {{ type filter hook input priority 0; {rules}}}; }}"
+            ));
+            pause.tick().await;
+            nft("delete table inet cut");
+        }
         0 => cluster = spawn_blocking(move || (cluster.replace(victim), cluster).1).await.unwrap(),
         1 => {
             cluster = spawn_blocking(move || {
@@ -295,12 +315,29 @@ async fn disturb(mut cluster: Cluster, world: &World, random: &mut Rng) -> Clust
 
 #[tokio::test]
 async fn histories_watches_and_locks_are_right_in_chaos() {
-    let (rounds, mut random) =
-        (setting("SYNOD_ROUNDS", 200), Rng::with_seed(setting("SYNOD_SEED", 1)));
     let mut cluster = Cluster::empty(3, &[]);
     cluster.init(&[]);
     cluster.set("snapshot = 8388608", "snapshot = 30000");
     cluster.start_all().await;
+    run_chaos(cluster).await;
+}
+
+#[tokio::test]
+#[ignore = "it changes the firewall, so `.ci/etcd/run chaos_of_peers` gives it a network of its own"]
+async fn they_are_right_too_with_cuts_and_with_changes_through_the_api() {
+    let links =
+        std::process::Command::new("ip").args(["-brief", "link", "show", "up"]).output().unwrap();
+    assert_eq!(
+        String::from_utf8_lossy(&links.stdout).lines().count(),
+        1,
+        "it has more than loopback"
+    );
+    run_chaos(Cluster::of_peers(3, &[]).await).await;
+}
+
+async fn run_chaos(mut cluster: Cluster) {
+    let (rounds, mut random) =
+        (setting("SYNOD_ROUNDS", 200), Rng::with_seed(setting("SYNOD_SEED", 1)));
     let urls = (0..3).map(|n| cluster.url(n)).collect();
     let world = Rc::new(World {
         urls,

@@ -57,6 +57,13 @@ impl Holder {
         Holder::new(name, Some(self), |_| ())
     }
 
+    /// Returns a certificate for these hosts, in the place of 127.0.0.1.
+    pub fn issue_for(&self, name: &str, hosts: &[&str]) -> Holder {
+        let hosts: Vec<String> = hosts.iter().map(|host| host.to_string()).collect();
+        let names = CertificateParams::new(hosts).unwrap().subject_alt_names;
+        Holder::new(name, Some(self), |params| params.subject_alt_names = names)
+    }
+
     /// For a name that is too long to be the serial number too.
     pub fn issue_with_serial(&self, name: &str, serial: u64) -> Holder {
         Holder::new(name, Some(self), |params| params.serial_number = Some(serial.into()))
@@ -96,7 +103,7 @@ fn for_servers(params: &mut CertificateParams) {
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
 }
 
-fn der(pem: &str, kind: Kind) -> Vec<u8> {
+pub fn der(pem: &str, kind: Kind) -> Vec<u8> {
     objects(pem.as_bytes(), kind).unwrap().remove(0).der
 }
 

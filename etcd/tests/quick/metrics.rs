@@ -51,6 +51,7 @@ impl Scraped {
 }
 
 const PUT: &str = r#"grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary""#;
+const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
 const WATCHES: &str =
     r#"grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream""#;
 
@@ -81,6 +82,8 @@ async fn calls_are_counted_by_how_they_end() {
         (handled("ResourceExhausted", PUT), 1.0),
         (format!("grpc_server_started_total{{{WATCHES}}}"), 1.0),
         (handled("Canceled", WATCHES), 0.0),
+        ("etcd_debugging_mvcc_watch_stream_total".into(), 1.0),
+        (WATCHERS.into(), 1.0),
         ("etcd_server_proposals_failed_total".into(), 0.0),
         ("etcd_server_quota_backend_bytes".into(), 100_000.0),
     ] {
@@ -100,6 +103,7 @@ async fn calls_are_counted_by_how_they_end() {
     drop(watch);
     Scraped::with(&url, "the watch ends", |page| page.get(&handled("Canceled", WATCHES)) == 1.0)
         .await;
+    Scraped::with(&url, "its watcher is gone", |page| page.get(WATCHERS) == 0.0).await;
 }
 
 #[tokio::test]
@@ -207,4 +211,16 @@ fn the_value_of_a_label_stays_text() {
     let mut page = Page::default();
     page.family("a", Kind::Gauge, "Help").sample(&[("b", "\"} 1\n\\")], 2.0);
     assert_eq!(page.into_text(), "# HELP a Help\n# TYPE a gauge\na{b=\"\\\"} 1\\n\\\\\"} 2\n");
+}
+
+#[tokio::test]
+async fn the_syncs_of_snapshots_count_as_commits_of_the_backend() {
+    let mut cluster = Cluster::empty(1, &[]);
+    cluster.init(&[]);
+    cluster.set("snapshot = 8388608", "snapshot = 30000");
+    cluster.start_all().await;
+    let commits = |page: &Scraped| page.get("etcd_disk_backend_commit_duration_seconds_count");
+    Scraped::with(&cluster.url(0), "there is no snapshot", |page| commits(page) == 0.0).await;
+    cluster.client(0).await.put(put("a", [0; 100_000])).await.unwrap();
+    Scraped::with(&cluster.url(0), "there is a snapshot", |page| commits(page) > 0.0).await;
 }

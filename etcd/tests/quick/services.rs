@@ -57,17 +57,12 @@ async fn json_has_the_forms_of_etcds_gateway() {
         ask("POST /v3/kv/deleterange\r\norigin: https://example.org", r#"{"key": "YQ=="}"#).await.0,
         403
     );
-    for (path, instead) in
-        [("cluster/member/add", "member"), ("maintenance/downgrade", "no such call")]
-    {
-        let (status, body) = ask(&format!("POST /v3/{path}"), "{}").await;
-        assert!(
-            status == 501
-                && body["code"] == 12
-                && body["error"].as_str().unwrap().contains(instead),
-            "{body}"
-        );
-    }
+    let (status, body) = ask("POST /v3/maintenance/downgrade", "{}").await;
+    assert!(status == 501 && body["code"] == 12, "{body}");
+    let added = ask("POST /v3/cluster/member/add", r#"{"peerURLs": ["http://a:1"]}"#).await.1;
+    let removal = json!({"ID": added["member"]["ID"]}).to_string();
+    let left = ask("POST /v3/cluster/member/remove", &removal).await.1;
+    assert_eq!([added, left].map(|body| body["members"].as_array().unwrap().len()), [2, 1]);
 }
 
 #[tokio::test]
@@ -222,4 +217,15 @@ async fn a_member_without_a_quorum_says_so_and_serves_what_it_has() {
     assert_eq!(http(&cluster.url(primary), "GET /health", "").await.0, 503);
     assert_eq!(etcd.range(RangeRequest { serializable: true, ..get("a") }).await.unwrap().count, 1);
     assert_eq!(etcd.status().await.unwrap().leader, 0);
+}
+
+#[tokio::test]
+async fn leases_are_listed_in_the_order_in_which_they_end() {
+    let cluster = Cluster::start(1, &[]).await;
+    let etcd = cluster.client(0).await;
+    for (id, ttl) in [(1, 3000), (2, 1000), (3, 2000)] {
+        etcd.grant(LeaseGrantRequest { id, ttl }).await.unwrap();
+    }
+    let listed = etcd.leases(Empty {}).await.unwrap().leases;
+    assert_eq!(Vec::from_iter(listed.iter().map(|lease| lease.id)), [2, 3, 1]);
 }

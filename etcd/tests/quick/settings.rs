@@ -11,6 +11,7 @@ use clap::Args;
 use fastrand::Rng;
 use synod::MemberConfig;
 use synod_etcd::options::Options;
+use synod_etcd::peers::options::PeerOptions;
 use synod_etcd::settings::table::{Rule, entries};
 use synod_etcd::settings::{Mode, Settings, go};
 use tempfile::TempDir;
@@ -110,6 +111,38 @@ fn the_table_has_each_name_once_and_obeys_exactly_the_options_for_clients() {
 }
 
 #[test]
+fn a_member_with_peers_obeys_all_options_for_them() {
+    let command = PeerOptions::augment_args(clap::Command::new(""));
+    let own: BTreeSet<_> = command.get_arguments().filter_map(clap::Arg::get_long).collect();
+    let rules = [Rule::Peer, Rule::Name, Rule::InitialCluster, Rule::ClusterState];
+    let of_peers = entries().filter(|(group, _)| rules.contains(&group.rule));
+    assert_eq!(own, of_peers.map(|(_, it)| it.name.trim_start_matches("experimental-")).collect());
+
+    let line =
+        "ETCD_NAME=b -election-timeout 5000 ETCD_EXPERIMENTAL_PEER_SKIP_CLIENT_SAN_VERIFICATION=T";
+    let settings = read(Mode::Peer, line).unwrap();
+    let options = settings.peer_options().unwrap();
+    assert_eq!((&*options.name, options.election_timeout), ("b", 5000));
+    assert_eq!(settings.warnings(), [""; 0]);
+}
+
+#[test]
+fn a_member_without_a_command_goes_on_as_it_has_begun() {
+    let peers = "--listen-peer-urls=http://127.0.0.1:1";
+    for (file, option, expected) in [
+        ("lost+found/file", "--name=a", Mode::Alone),
+        ("lost+found/file", peers, Mode::Peer),
+        ("lost+found/file", "--initial-cluster-state=existing", Mode::Peer),
+        ("etcd/cluster.toml", peers, Mode::Alone),
+        ("synod/cluster.toml", "--name=a", Mode::Peer),
+    ] {
+        let folder = folder_with(file);
+        let flags = vec!["--data-dir".into(), folder.path().into(), option.into()];
+        assert_eq!(Settings::read(None, flags, []).unwrap().mode, expected, "{file} {option}");
+    }
+}
+
+#[test]
 fn what_asks_for_nothing_gets_no_warning() {
     let plain = start(Mode::Alone, "").unwrap().effect;
     let empty: Vec<String> = entries().map(|(_, entry)| entry.variable() + "=").collect();
@@ -165,7 +198,7 @@ fn what_is_misspelt_overruled_or_idle_gets_a_warning_without_its_value() {
 #[test]
 fn no_spelling_gets_past_a_refusal() {
     for (line, words) in [
-        ("-initial-cluster a=http://a:1,b=http://b:1", "synod-etcd init"),
+        ("-initial-cluster a=http://a:1,b=http://b:1", "Take another --data-dir"),
         ("ETCD_NAME=b ETCD_INITIAL_CLUSTER=a=http://a:1", "names other members"),
         ("ETCD_INITIAL_CLUSTER=\"a=http://a:1,b=http://b:1\"", "names other members"),
         ("--initial-cluster-state existing --initial-cluster-state new", "other members"),

@@ -19,12 +19,6 @@ fn spawn(cluster: &mut Cluster, variables: &str, arguments: &str) {
     cluster.spawn(0, "env", &words.collect::<Vec<_>>());
 }
 
-async fn log_with(cluster: &Cluster, words: &str) -> String {
-    let read =
-        async || fs::read_to_string(cluster.path("0.log")).ok().filter(|it| it.contains(words));
-    eventually(words, read).await
-}
-
 /// Returns what a start that is refused has said. Fails as soon as the program serves instead.
 async fn refusal_of(cluster: &mut Cluster, variables: &str, arguments: &str) -> String {
     let url = cluster.url(0);
@@ -41,24 +35,26 @@ async fn refusal_of(cluster: &mut Cluster, variables: &str, arguments: &str) -> 
 }
 
 #[tokio::test]
-async fn the_environment_of_three_members_founds_no_store_and_is_named_under_node() {
+async fn the_environment_of_three_members_stops_a_cluster_of_one_and_is_named_under_node() {
     let mut cluster = Cluster::empty(1, &[]);
     let url = cluster.url(0);
     let variables = format!(
         "ETCD_NAME=a ETCD_INITIAL_CLUSTER=a=http://a:2380,b=http://b:2380,c=http://c:2380 \
          ETCD_LISTEN_CLIENT_URLS={url} ETCD_LOG_FORMAT=json ETCD_LOG_LEVEL=error SYNOD_KEYFILE=k"
     );
+    spawn(&mut cluster, "", &format!("--listen-client-urls {url}"));
+    cluster.client(0).await;
     spawn(&mut cluster, &variables, "");
-    let refusal = log_with(&cluster, "synod-etcd init").await;
+    let refusal = cluster.log_with(0, "Take another --data-dir").await;
     assert!(refusal.contains("ETCD_INITIAL_CLUSTER"), "{refusal}");
-    assert!(!cluster.path("default.synod").exists());
+    assert!(!cluster.path("a.etcd").exists());
 
     cluster.kill(0);
     fs::remove_file(cluster.path("0.log")).unwrap();
     cluster.init(&[]);
     spawn(&mut cluster, &variables, "node n1 --snapshot-count=10000");
     cluster.client(0).await;
-    let log = log_with(&cluster, "ETCD_NAME").await;
+    let log = cluster.log_with(0, "ETCD_NAME").await;
     let lines: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     for name in ["ETCD_INITIAL_CLUSTER", "ETCD_NAME", "--snapshot-count", "SYNOD_KEYFILE"] {
         let words = format!("{name} has no effect");

@@ -63,7 +63,7 @@ async fn each_call_refuses_who_lacks_the_right() {
     let forger = anonymous.with_token("forged");
     for (_, path) in routes_in_grpc() {
         let name = path.rsplit_once('/').unwrap().1;
-        if name == "Authenticate" {
+        if name == "Authenticate" || path.starts_with("/synod.Peer/") {
             continue;
         }
         let expected = if path.starts_with("/grpc.health") {
@@ -309,4 +309,40 @@ async fn an_import_logs_in() {
         said.contains("Copied keys: 1") && said.contains("users and roles are not copied"),
         "{said}"
     );
+}
+
+#[tokio::test]
+async fn with_users_the_keys_of_readers_and_writers_give_only_the_status() {
+    let cluster = Cluster::start(1, &[CHEAP_PASSWORDS]).await;
+    for role in ["writer", "member"] {
+        cluster.must(&["auth", "export", role, role]);
+    }
+    let works_with = |role: &str| {
+        let mut config: synod::ClusterConfig =
+            fs::read_to_string(cluster.path("c/cluster.toml")).unwrap().parse().unwrap();
+        config.set_key_file(&cluster.path(role));
+        let caller = Some(synod_etcd::store::Caller::member());
+        let write = synod_etcd::store::Command {
+            txn: Some(TxnRequest::of(put("a", role))),
+            caller,
+            ..default()
+        };
+        let write = prost::Message::encode_to_vec(&write);
+        let outcome = synod::Client::new(&config).unwrap().propose(&write, Duration::from_secs(3));
+        let _ = fs::remove_file(cluster.path("backup"));
+        let run = |command: &[&str]| {
+            cluster
+                .output(&[command, &["--key-file", role, "--timeout=3"]].concat())
+                .status
+                .success()
+        };
+        let has_written = matches!(outcome, Ok(synod::Outcome::Done(_)));
+        [has_written, run(&["log"]), run(&["snapshot", "save", "backup"])]
+    };
+    assert_eq!(works_with("writer"), [true; 3]);
+    cluster.client(0).await.enable_users().await;
+    assert_eq!(works_with("writer"), [false; 3]);
+    assert!(cluster.log(0).contains("admits no key of a writer"));
+    cluster.must(&["status", "--key-file", "writer"]);
+    assert_eq!(works_with("member"), [true; 3]);
 }

@@ -65,7 +65,11 @@ impl Store {
             return Ok(());
         }
         let rights = self.rights(command.caller.as_ref().ok_or(USER_EMPTY)?, now)?;
-        if command.compact.is_some() || command.alarm.is_some() || command.auth.is_some() {
+        if command.compact.is_some()
+            || command.alarm.is_some()
+            || command.auth.is_some()
+            || command.plan.is_some()
+        {
             rights.check_root()?;
         }
         if let Some(txn) = &command.txn {

@@ -1,0 +1,154 @@
+//! Answers the [questions of peers](crate::peers::ask), and says why a peer is not heard.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use synod::{Certificates, MemberList, RoleState, StatusError};
+use tokio::time::sleep;
+
+use super::Front;
+use super::members::address_in;
+use crate::api::*;
+use crate::peers::Peers;
+use crate::peers::ask::{self, Failure, Identity, JoinRequest, JoinResponse};
+use crate::store::auth::MAX_NAME;
+use crate::store::plans::STARTED;
+use crate::store::{Caller, Plan};
+
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
+/// The time between two searches for a cause, and the longer one after a search has found any.
+const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(3);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+/// The time that members have to answer over UDP.
+const CENSUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Front {
+    pub fn admits_peer(&self, chain: &[&[u8]], address: IpAddr) -> bool {
+        let certificates = self.peers.as_ref().and_then(|peers| peers.certificates.as_ref());
+        certificates.is_some_and(|certificates| certificates.admits(chain, address, true))
+    }
+
+    pub async fn identify(&self) -> Result<Identity> {
+        let mut started = Vec::new();
+        if *self.is_ready.borrow() {
+            started.extend(self.local().await?.meta.members.iter().map(|it| it.name.clone()));
+        }
+        Ok(Identity {
+            cluster_id: self.config.id.to_string(),
+            begins: self.config.begins.map(|digest| digest.to_string()).unwrap_or_default(),
+            name: self.name.clone(),
+            members: self.membership.borrow().clone().unwrap_or_default().members,
+            started,
+        })
+    }
+
+    /// Lets a member start for which `MemberAdd` has made a plan.
+    pub async fn join(&self, request: JoinRequest) -> Result<JoinResponse> {
+        require(request.etcd_name.len() <= MAX_NAME, NAME_TOO_LONG)?;
+        let address =
+            request.peer_urls.first().and_then(|url| address_in(url)).ok_or(BAD_PEER_URLS)?;
+        let mut members = self.members_in(&*self.current().await?)?.into_iter();
+        let listed = members.find(|listed| {
+            listed.member.peer_urls.first().and_then(|url| address_in(url)).as_ref()
+                == Some(&address)
+        });
+        let name = listed.ok_or(MEMBER_NOT_FOUND)?.name;
+        require(!self.is_member(&name), MEMBER_EXISTS)?;
+        let list = self.census().await?.ok().filter(|list| list.confirmed).ok_or(NO_LEADER)?;
+        let plan =
+            Plan { name: name.clone(), etcd_name: request.etcd_name, stage: STARTED, ..default() };
+        self.advance_plan(&Caller::member(), plan).await?;
+        let config = list.config.to_toml();
+        // That path is one of this machine.
+        let lines: Vec<&str> =
+            config.lines().filter(|line| !line.starts_with("key_file")).collect();
+        Ok(JoinResponse { name, config: lines.join("\n") })
+    }
+
+    async fn census(&self) -> Result<Result<MemberList, StatusError>> {
+        let config = self.config.clone();
+        self.workers
+            .census
+            .enter()
+            .await?
+            .run(move || MemberList::ask(&config, CENSUS_TIMEOUT))
+            .await
+    }
+
+    /// Keeps the URLs of the other members up to date.
+    pub(super) async fn follow_peers(&self) {
+        let Some(peers) = &self.peers else { return };
+        loop {
+            sleep(FOLLOW_INTERVAL).await;
+            let Ok(members) = self.local().await.and_then(|view| self.members_in(&view)) else {
+                continue;
+            };
+            let others = members.into_iter().filter(|listed| listed.name != self.name);
+            let urls = others.filter_map(|listed| listed.member.peer_urls.into_iter().next());
+            if peers.set_urls_of_others(urls.collect())
+                && let Ok(worker) = self.workers.census.enter().await
+            {
+                let peers = std::sync::Arc::clone(peers);
+                let _ = worker.run(move || peers.save()).await;
+            }
+        }
+    }
+
+    /// While a peer is missing, asks it over TCP too. Operators of etcd have opened their firewalls only for that.
+    pub(super) async fn diagnose_peers(&self) {
+        let Some(peers) = &self.peers else { return };
+        loop {
+            sleep(DIAGNOSIS_INTERVAL).await;
+            if *self.is_ready.borrow()
+                && *self.has_quorum.borrow()
+                && !self.metrics.has_silent_peer()
+            {
+                continue;
+            }
+            let causes = self.causes_of_silence(peers).await;
+            for cause in &causes {
+                tracing::warn!("{cause}");
+            }
+            if !causes.is_empty() {
+                sleep(WARNING_INTERVAL).await;
+            }
+        }
+    }
+
+    async fn causes_of_silence(&self, peers: &Peers) -> Vec<String> {
+        let mut causes = Vec::new();
+        let mut running = Vec::new();
+        for url in peers.urls_of_others() {
+            match ask::identify(&url, peers.certificates.as_deref()).await {
+                Ok(peer) if peer.cluster_id != self.config.id.to_string() => {
+                    causes.push(format!("{url} belongs to another cluster"));
+                }
+                Ok(peer) => running.push((url, peer.name)),
+                Err(Failure::Unreachable(_)) => {}
+                Err(why) => causes.push(format!("{url}: {why}")),
+            }
+        }
+        if running.is_empty() {
+            return causes;
+        }
+        // This comes second, so that a member that has just started is not taken for a blocked one.
+        let is_silent: Box<dyn Fn(&str) -> bool> = match self.census().await {
+            Ok(Ok(list)) => Box::new(move |name| {
+                let member = list.members.iter().find(|member| member.name == name);
+                member
+                    .and_then(|it| it.leader.as_ref())
+                    .is_some_and(|it| it.state == RoleState::Silent)
+            }),
+            Ok(Err(StatusError::Silence(_))) => Box::new(|_| true),
+            _ => return causes,
+        };
+        for (url, _) in running.iter().filter(|(_, name)| is_silent(name)) {
+            causes.push(format!(
+                "{url} answers over TCP, but not over UDP. Unlike etcd, synod-etcd needs port {} open for UDP too, \
+                 between all members",
+                url.port
+            ));
+        }
+        causes
+    }
+}

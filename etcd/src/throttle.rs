@@ -1,0 +1,21 @@
+//! Keeps clients and peers from filling the log with one warning.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+const INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub struct Throttle {
+    last_warning: Mutex<Option<Instant>>,
+}
+
+impl Throttle {
+    pub fn warn(&self, warning: std::fmt::Arguments<'_>) {
+        let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.is_none_or(|last| last.elapsed() > INTERVAL) {
+            *last = Some(Instant::now());
+            tracing::warn!("{warning}");
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! The certificates by which members know each other, over QUIC and over TCP.
+//!
+//! Whoever is admitted may do everything, whatever users there are. One authority often signs for clients too. So a
+//! peer's certificate must also name its address, as that of a client seldom does. etcd admits one without any names.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
+use webpki::EndEntityCert;
+
+use super::files::Watched;
+use super::hosts::Hosts;
+use super::verify::{Revoked, Trusted};
+use super::{Acceptor, Files, Identity, connector_with};
+use crate::Error;
+use crate::throttle::Throttle;
+use crate::url::Url;
+
+/// The time between two readings of the files.
+const PERIOD: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub struct PeerFiles {
+    /// It has `trusted`.
+    pub server: Files,
+    /// The certificate and the key for the connections that this process opens, if they are others.
+    pub client: Option<(PathBuf, PathBuf)>,
+    /// If there are any, a certificate must have one of these common names.
+    pub common_names: Vec<String>,
+    /// If there are any, a certificate must be valid for one of these.
+    pub host_names: Vec<ServerName<'static>>,
+    pub checks_client_address: bool,
+}
+
+/// The contents of the files at their last reading.
+#[derive(Clone)]
+struct Contents {
+    server: Arc<Identity>,
+    client: Arc<Identity>,
+    trusted: Arc<Trusted>,
+    revoked: Arc<Revoked>,
+}
+
+pub struct PeerCertificates {
+    /// For TCP. It admits all certificates of the authority, so [`admits`](synod::Certificates::admits) must follow.
+    pub acceptor: Arc<Acceptor>,
+    /// A copy, because the acceptor is locked while it reads files.
+    contents: Mutex<Contents>,
+    common_names: Vec<String>,
+    host_names: Vec<ServerName<'static>>,
+    checks_client_address: bool,
+    hosts: Arc<Hosts>,
+    refusals: Throttle,
+}
+
+impl Contents {
+    fn of(acceptor: &Acceptor, client: Option<&Watched<Identity, 2>>) -> Self {
+        let parts = &acceptor.loaded().parts;
+        Contents {
+            server: Arc::clone(&parts.identity.value),
+            client: Arc::clone(&client.unwrap_or(&parts.identity).value),
+            trusted: Arc::clone(&parts.trusted.as_ref().expect("peers have an authority").value),
+            revoked: parts.revoked.as_ref().map(|file| Arc::clone(&file.value)).unwrap_or_default(),
+        }
+    }
+}
+
+impl PeerCertificates {
+    /// Reads the files, and starts a thread that reads them again until the process ends.
+    pub fn start(files: PeerFiles) -> Result<Arc<Self>, Error> {
+        let PeerFiles { server, client, common_names, host_names, checks_client_address } = files;
+        let acceptor = Arc::new(Acceptor::new(server)?);
+        let mut client =
+            client.map(|paths| Watched::new(paths.into(), Identity::parse)).transpose()?;
+        let certificates = Arc::new(PeerCertificates {
+            contents: Mutex::new(Contents::of(&acceptor, client.as_ref())),
+            acceptor,
+            common_names,
+            host_names,
+            checks_client_address,
+            hosts: Hosts::start()?,
+            refusals: Throttle::default(),
+        });
+        let shared = Arc::clone(&certificates);
+        thread::Builder::new().name("etcd-peer-files".into()).spawn(move || {
+            loop {
+                thread::sleep(PERIOD);
+                shared.acceptor.current();
+                if let Some(client) = &mut client {
+                    client.refresh();
+                }
+                let contents = Contents::of(&shared.acceptor, client.as_ref());
+                *shared.contents.lock().unwrap_or_else(PoisonError::into_inner) = contents;
+            }
+        })?;
+        Ok(certificates)
+    }
+
+    fn contents(&self) -> Contents {
+        self.contents.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Has the hosts of these URLs looked up, so that their certificates are admitted at the first attempt.
+    pub fn expect(&self, urls: &[Url]) {
+        self.hosts.add(urls.iter().map(Url::bare_host));
+    }
+
+    /// Waits until the expected hosts are looked up.
+    pub fn look_up(&self) {
+        self.hosts.look_up();
+    }
+
+    pub fn connector(&self) -> Result<TlsConnector, Error> {
+        let Contents { client, trusted, .. } = self.contents();
+        connector_with(trusted, Some(&client))
+    }
+
+    fn check(&self, chain: &[&[u8]], address: IpAddr, is_client: bool) -> Result<(), String> {
+        let chain: Vec<CertificateDer<'_>> = chain.iter().map(|der| (*der).into()).collect();
+        let (own, intermediates) = chain.split_first().ok_or("it has shown no certificate")?;
+        let Contents { server, client, trusted, revoked } = self.contents();
+        // The roles of a member connect to each other, and so do its own clients.
+        if [server, client].iter().any(|identity| identity.certified.cert.first() == Some(own)) {
+            return Ok(());
+        }
+        let certificate = trusted.verify_peer(own, intermediates, is_client, &revoked)?;
+        let names = EndEntityCert::try_from(own).map_err(|why| why.to_string())?;
+        let has_name = |name: &ServerName<'_>| names.verify_is_valid_for_subject_name(name).is_ok();
+        if !self.common_names.is_empty() && !self.common_names.contains(&certificate.subject.common)
+        {
+            return Err(format!("{certificate} has no name of --peer-cert-allowed-cn"));
+        }
+        if !self.host_names.is_empty() && !self.host_names.iter().any(has_name) {
+            return Err(format!("{certificate} has no name of --peer-cert-allowed-hostname"));
+        }
+        let is_named_otherwise =
+            !certificate.has_alternative_names && !self.common_names.is_empty();
+        if is_client && (!self.checks_client_address || is_named_otherwise) {
+            return Ok(());
+        }
+        let hosts = self.hosts.names_of(address).into_iter().flat_map(ServerName::try_from);
+        if hosts.chain([address.into()]).any(|name| has_name(&name)) {
+            return Ok(());
+        }
+        // The peer dials again, and a name may have this address by then.
+        self.hosts.add(names.valid_dns_names());
+        Err(format!("{certificate} names neither that address nor a host that is known to have it"))
+    }
+}
+
+impl synod::Certificates for PeerCertificates {
+    fn own(&self, is_client: bool) -> (Vec<Vec<u8>>, Vec<u8>) {
+        let Contents { server, client, .. } = self.contents();
+        let identity = if is_client { client } else { server };
+        let chain = identity.certified.cert.iter().map(|der| der.to_vec()).collect();
+        (chain, identity.private_key.clone())
+    }
+
+    fn admits(&self, chain: &[&[u8]], address: IpAddr, is_client: bool) -> bool {
+        let checked = self.check(chain, address, is_client);
+        if let Err(why) = &checked {
+            self.refusals.warn(format_args!("the peer at {address} is refused: {why}"));
+        }
+        checked.is_ok()
+    }
+}
+
+/// Shows no key.
+impl fmt::Debug for PeerCertificates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PeerCertificates")
+    }
+}

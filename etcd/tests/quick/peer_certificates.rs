@@ -1,0 +1,144 @@
+//! Members know each other by certificates, and nobody else gets in at their port.
+
+use std::fs;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use synod::Certificates;
+use synod_etcd::api::*;
+use synod_etcd::peers::ask::{self, Failure};
+use synod_etcd::settings::{Mode, Settings};
+use synod_etcd::tls::files::Kind;
+use synod_etcd::tls::peers::PeerCertificates;
+use tempfile::TempDir;
+
+use crate::certificates::{Holder, der};
+use crate::common::cluster::*;
+use crate::common::users::CHEAP_PASSWORDS;
+use crate::common::*;
+
+/// Writes the files of a peer, and returns its options.
+fn save(folder: &TempDir, name: &str, holder: &Holder, trusted: &[&Holder]) -> Vec<String> {
+    let trusted: String = trusted.iter().map(|holder| &*holder.pem).collect();
+    let files = [
+        ("cert", holder.pem.clone()),
+        ("key", holder.key.serialize_pem()),
+        ("trusted-ca", trusted),
+    ];
+    let write = |(option, text)| {
+        let path = folder.path().join(format!("{name}.{option}"));
+        fs::write(&path, text).unwrap();
+        format!("--peer-{option}-file={}", path.display())
+    };
+    files.map(write).into()
+}
+
+fn certificates(options: &[String]) -> Arc<PeerCertificates> {
+    let settings =
+        Settings::read(Mode::Peer, options.iter().map(Into::into).collect(), []).unwrap();
+    PeerCertificates::start(settings.peer_options().unwrap().tls.files().unwrap()).unwrap()
+}
+
+fn words(options: &[String]) -> Vec<&str> {
+    options.iter().map(String::as_str).collect()
+}
+
+#[test]
+fn a_peer_needs_the_authority_an_allowed_name_and_its_address() {
+    let folder = TempDir::new().unwrap();
+    let root = Holder::root("root");
+    let named = |name, hosts| root.issue_for(name, hosts);
+    let revoked = root.issue("revoked");
+    fs::write(folder.path().join("crl"), root.revoke(&revoked)).unwrap();
+    let crl = format!("--peer-crl-file={}", folder.path().join("crl").display());
+    let skip = "--peer-skip-client-san-verification";
+    let own = save(&folder, "own", &root.issue("own"), &[&root]);
+    // Whether the holder is admitted at 127.0.0.1: as a client, and as a server.
+    for (option, holder, expected) in [
+        ("", root.issue("peer"), [true, true]),
+        ("", named("peer", &["localhost"]), [true, true]),
+        ("", Holder::root("other").issue("peer"), [false, false]),
+        ("", named("peer", &["192.0.2.1"]), [false, false]),
+        (skip, named("peer", &["192.0.2.1"]), [true, false]),
+        ("", named("alice", &[]), [false, false]),
+        ("--peer-cert-allowed-cn=a,peer", named("peer", &[]), [true, false]),
+        ("--peer-cert-allowed-cn=a,peer", named("peer", &["192.0.2.1"]), [false, false]),
+        ("--peer-cert-allowed-cn=a,peer", root.issue("alice"), [false, false]),
+        ("--peer-cert-allowed-hostname=etcd", named("peer", &["etcd", "127.0.0.1"]), [true, true]),
+        ("--peer-cert-allowed-hostname=etcd", root.issue("peer"), [false, false]),
+        (&crl, root.issue("peer"), [true, true]),
+        (&crl, revoked, [false, false]),
+    ] {
+        let mut options = own.clone();
+        options.extend(option.split_whitespace().map(String::from));
+        let peer = certificates(&options);
+        peer.expect(&["https://localhost:1".parse().unwrap()]);
+        peer.look_up();
+        let chain = der(&holder.pem, Kind::Certificate);
+        let admits = |is_client| peer.admits(&[&chain], IpAddr::from([127, 0, 0, 1]), is_client);
+        assert_eq!([true, false].map(admits), expected, "{option} {}", holder.pem);
+    }
+}
+
+#[tokio::test]
+async fn a_user_with_a_certificate_of_the_same_authority_gets_nothing_at_the_peer_port() {
+    let mut cluster = Cluster::empty(1, &[CHEAP_PASSWORDS]).for_peers().with_https_for_peers();
+    let root = Holder::root("root");
+    let member = save(&cluster.folder, "member", &root.issue("member"), &[&root]);
+    cluster.run(0, &words(&member));
+    let etcd = cluster.client(0).await;
+    etcd.put(put("secret", "1")).await.unwrap();
+    etcd.enable_users().await;
+
+    let file = format!("--config={}/synod/cluster.toml", cluster.data_dir(0).display());
+    let alice = save(&cluster.folder, "alice", &root.issue_for("alice", &[]), &[&root]);
+    let peer = save(&cluster.folder, "peer", &root.issue("peer"), &[&root]);
+    let tool = |command: &[&str], options: &[String]| {
+        cluster
+            .output(&[command, &[&file, "--timeout=2"], &words(options)].concat())
+            .status
+            .success()
+    };
+    for command in
+        [&["log"][..], &["snapshot", "save", "backup"], &["member", "handover", "member-1"]]
+    {
+        assert!(!tool(command, &alice) && !tool(command, &[]), "{command:?}");
+    }
+    assert!(cluster.log(0).contains("the certificate of \"alice\" names neither that address"));
+    assert!(!cluster.path("backup").exists());
+    assert!(tool(&["snapshot", "save", "backup"], &peer) && cluster.path("backup").exists());
+
+    let url = cluster.peer_url(0).parse().unwrap();
+    let refused = ask::identify(&url, Some(&certificates(&alice))).await;
+    assert!(matches!(refused, Err(Failure::Stranger(_) | Failure::Unreachable(_))), "{refused:?}");
+    ask::identify(&url, Some(&certificates(&peer))).await.unwrap();
+    let for_clients = ask::identify(&cluster.url(0), None).await;
+    assert!(matches!(for_clients, Err(Failure::Refused(Status { code: UNIMPLEMENTED, .. }))));
+
+    // Without its certificates, the member does not run with an open port instead.
+    cluster.kill(0);
+    let name = synod_etcd::peers::founder_name(&peer_name(0));
+    let refusal = cluster.output(&["node", &name, &file]);
+    assert!(String::from_utf8_lossy(&refusal.stderr).contains("has had keys"));
+}
+
+#[tokio::test]
+async fn a_running_member_takes_a_new_authority_and_shows_its_new_certificate() {
+    let mut cluster = Cluster::empty(2, &[]).for_peers().with_https_for_peers();
+    let (old, new) = (Holder::root("old"), Holder::root("new"));
+    let first = save(&cluster.folder, "first", &old.issue("first"), &[&old]);
+    let second = save(&cluster.folder, "second", &old.issue("second"), &[&old]);
+    cluster.run(0, &words(&first));
+    cluster.run(1, &words(&second));
+    cluster.client(0).await.put(put("a", "1")).await.unwrap();
+    cluster.client(1).await;
+
+    cluster.kill(1);
+    save(&cluster.folder, "second", &new.issue("second"), &[&new]);
+    cluster.run(1, &words(&second));
+    cluster.log_with(1, "leads to no trusted authority").await;
+    assert_eq!(cluster.log(1).matches("ready for clients").count(), 1);
+
+    save(&cluster.folder, "first", &new.issue("first"), &[&new]);
+    assert_eq!(cluster.client(1).await.range(get("a")).await.unwrap().count, 1);
+}
