@@ -150,6 +150,23 @@ async fn two_join_at_once_and_a_removed_one_does_not_return_with_its_old_data() 
     assert_ne!(status.header.unwrap().member_id, old.id);
 }
 
+/// etcd has had trouble with this: 3505, 6103 and 16798.
+#[tokio::test]
+async fn beside_a_dead_member_another_is_added_in_vain_and_both_are_removed() {
+    let mut cluster = Cluster::of_peers(3, &[]).await;
+    let dead = cluster.client(2).await.status().await.unwrap().header.unwrap().member_id;
+    cluster.kill(2);
+    let etcd = cluster.client(0).await;
+    eventually("two members serve", async || etcd.put(put("a", "1")).await.ok()).await;
+    let add = MemberAddRequest { peer_urls: vec![cluster.peer_url(5)], is_learner: false };
+    let unstarted = etcd.add_member(add).await.unwrap().member.unwrap().id;
+    for id in [dead, unstarted] {
+        etcd.put(put("a", "2")).await.unwrap();
+        eventually("a removal", async || etcd.remove_member(MemberId { id }).await.ok()).await;
+    }
+    assert_eq!(listed(&etcd).await.len(), 2);
+}
+
 #[tokio::test]
 async fn a_member_gets_its_new_url_before_it_moves_there() {
     let mut cluster = Cluster::of_peers(3, &[]).await;

@@ -57,6 +57,8 @@ fn a_peer_needs_the_authority_an_allowed_name_and_its_address() {
     for (option, holder, expected) in [
         ("", root.issue("peer"), [true, true]),
         ("", named("peer", &["localhost"]), [true, true]),
+        // etcd had this bug: 8206.
+        ("", named("peer", &["*.etcd.invalid", "127.0.0.1"]), [true, true]),
         ("", Holder::root("other").issue("peer"), [false, false]),
         ("", named("peer", &["192.0.2.1"]), [false, false]),
         (skip, named("peer", &["192.0.2.1"]), [true, false]),

@@ -1,5 +1,6 @@
 //! The calls of the API at real members.
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use synod_etcd::api::*;
 use synod_etcd::url::Url;
@@ -105,6 +106,38 @@ async fn a_watcher_of_the_future_gets_no_earlier_event_or_progress() {
         etcd.put(put("a", "")).await.unwrap();
     }
     assert_eq!(next(&mut stream).await.events[0].kv.as_ref().unwrap().mod_revision, 6);
+}
+
+/// etcd had these bugs: 15271 and 19487.
+#[tokio::test]
+async fn a_fetched_snapshot_moves_no_watcher() {
+    let mut cluster = Cluster::empty(3, &[]);
+    cluster.init(&[]);
+    cluster.set("snapshot = 8388608", "snapshot = 30000");
+    cluster.start_all().await;
+    let primary = cluster.primary().await;
+    let behind = (primary + 1) % 3;
+    let (etcd, follower) = (cluster.client(primary).await, cluster.client(behind).await);
+    let mut of_present = follower.watch(all_from(2)).await.unwrap();
+    let mut of_future = follower.watch(all_from(202)).await.unwrap();
+
+    cluster.signal(behind, Signal::STOP);
+    for _ in 2..=200 {
+        etcd.put(put("a", [0; 20_000])).await.unwrap();
+    }
+    cluster.signal(behind, Signal::CONT);
+    cluster.log_with(behind, "has fetched a").await;
+    for _ in 201..=202 {
+        etcd.put(put("a", "")).await.unwrap();
+    }
+    for (stream, first) in [(&mut of_present, 2), (&mut of_future, 202)] {
+        let mut revisions = Vec::new();
+        while revisions.last() < Some(&202) {
+            let events = next(stream).await.events;
+            revisions.extend(events.into_iter().map(|event| event.kv.unwrap().mod_revision));
+        }
+        assert_eq!(revisions, Vec::from_iter(first..=202));
+    }
 }
 
 #[tokio::test]

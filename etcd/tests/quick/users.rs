@@ -226,6 +226,23 @@ async fn a_token_lasts_while_it_is_used_and_a_stream_outlasts_it() {
     );
 }
 
+/// etcd had these bugs: 13300 for a token after a change of other users, and 11123 and 13975 for a lease that never ends.
+#[tokio::test]
+async fn changes_of_users_hold_up_no_other_token_and_no_lease() {
+    let cluster = Cluster::start(1, &[CHEAP_PASSWORDS]).await;
+    let anonymous = cluster.client(0).await;
+    anonymous.add_user("alice", &[permission(READ_WRITE, "a", "")]).await;
+    let root = anonymous.enable_users().await;
+    let alice = anonymous.log_in("alice").await.unwrap();
+    root.add_user("bob", &[]).await;
+    alice.put(PutRequest { lease: alice.lease(2).await, ..put("a", "") }).await.unwrap();
+    let change = ChangePasswordRequest { name: "root".into(), password: "new".into(), ..default() };
+    root.change_auth("UserChangePassword", change).await;
+    assert_eq!(root.range(get("a")).await, Err(INVALID_TOKEN));
+    let is_gone = async || (alice.range(get("a")).await.unwrap().count == 0).then_some(());
+    eventually("the lease has ended", is_gone).await;
+}
+
 #[tokio::test]
 async fn a_certificate_names_a_user_only_with_client_cert_auth() {
     let options =
