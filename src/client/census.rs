@@ -29,23 +29,30 @@ const ROUND: Duration = Duration::from_millis(50);
 /// An answer counts for this long. It covers a member that waits for a slow disk.
 const FRESH: Duration = Duration::from_secs(2);
 
-/// The last answers from one address, with their times. The two roles of a member may share it.
+#[derive(Debug)]
+struct Answer {
+    gossip: GossipMessage,
+    at: Instant,
+    /// A random number that the sender has drawn at its start.
+    incarnation: u32,
+}
+
+/// The last answers from one address. The two roles of a member may share it.
 #[derive(Debug, Default)]
 struct Answers {
-    leader: Option<(Instant, GossipMessage)>,
-    acceptor: Option<(Instant, GossipMessage)>,
+    leader: Option<Answer>,
+    acceptor: Option<Answer>,
 }
 
 impl Answers {
-    fn set(&mut self, answer: GossipMessage, now: Instant) {
-        let is_of_leader = answer.role.ends_with(RoleKind::Leader.name());
-        *if is_of_leader { &mut self.leader } else { &mut self.acceptor } = Some((now, answer));
+    fn set(&mut self, answer: Answer) {
+        let is_of_leader = answer.gossip.role.ends_with(RoleKind::Leader.name());
+        *if is_of_leader { &mut self.leader } else { &mut self.acceptor } = Some(answer);
     }
 
-    fn recent(&self, kind: RoleKind, now: Instant) -> Option<&GossipMessage> {
+    fn recent(&self, kind: RoleKind, now: Instant) -> Option<&Answer> {
         let last = if kind == RoleKind::Leader { &self.leader } else { &self.acceptor };
-        let (then, answer) = last.as_ref()?;
-        (now < *then + FRESH).then_some(answer)
+        last.as_ref().filter(|answer| now < answer.at + FRESH)
     }
 }
 
@@ -123,7 +130,7 @@ impl Census {
         self.ends = [self.ends[1], self.ends[2], self.primary().and_then(|it| it.end)];
         let mut is_sent = false;
         for (index, (_, answers)) in self.answers.iter().enumerate() {
-            let is_primary = answers.leader.as_ref().is_some_and(|(_, answer)| answer.is_primary);
+            let is_primary = answers.leader.as_ref().is_some_and(|answer| answer.gossip.is_primary);
             let close = if is_primary { close.to_vec() } else { Vec::new() };
             is_sent |= !close.is_empty();
             let (stage, token) = (self.membership.stage(), self.token.wrapping_add(index as u64));
@@ -182,7 +189,7 @@ impl Census {
             return Ok(());
         }
         if let Ok(gossip) = opened.message() {
-            self.on_gossip(gossip, now);
+            self.on_answer(Answer { gossip, at: now, incarnation: opened.header.incarnation });
         }
         if self.confirmation.hear(&opened) {
             self.follow_up().map_err(io::Error::other)?;
@@ -190,23 +197,35 @@ impl Census {
         Ok(())
     }
 
-    fn on_gossip(&mut self, gossip: GossipMessage, now: Instant) {
-        if let Some(membership) = gossip.news(&self.membership) {
+    fn on_answer(&mut self, answer: Answer) {
+        if let Some(membership) = answer.gossip.news(&self.membership) {
             self.include(
                 membership.needed().filter_map(|role| self.config.address(role)).collect(),
             );
             self.membership = membership;
         }
         if let Some((_, answers)) =
-            self.answers.get_mut(gossip.token.wrapping_sub(self.token) as usize)
+            self.answers.get_mut(answer.gossip.token.wrapping_sub(self.token) as usize)
         {
-            answers.set(gossip, now);
+            answers.set(answer);
         }
+    }
+
+    fn recent(&self, address: &Address, kind: RoleKind) -> Option<&Answer> {
+        self.answers.iter().find(|(at, _)| at == address)?.1.recent(kind, self.now())
     }
 
     /// The recent answer of a role of this kind from this address.
     pub(super) fn at(&self, address: &Address, kind: RoleKind) -> Option<&GossipMessage> {
-        self.answers.iter().find(|(at, _)| at == address)?.1.recent(kind, self.now())
+        Some(&self.recent(address, kind)?.gossip)
+    }
+
+    /// True if a process answers for this role at its known address, and another one at this address. One process may have
+    /// both, as when one address is the host name of the other.
+    pub(super) fn runs_twice(&self, role: &MemberRole, address: &Address) -> bool {
+        let incarnation = |at: &Address| Some(self.recent(at, RoleKind::of(role))?.incarnation);
+        let known = self.config.address(role);
+        self.of(role).is_some() && known.as_ref().and_then(incarnation) != incarnation(address)
     }
 
     /// The recent answer from the address of a role, whichever role of the same kind has given it.

@@ -380,7 +380,7 @@ impl Change {
         let address =
             given.or(old.as_ref()).ok_or_else(|| Invalid(format!("{name} has no address")))?;
         let answer = self.answer(kind, address, census)?;
-        if Some(address) != old.as_ref() && census.of(role).is_some() {
+        if census.runs_twice(role, address) {
             return Err(Refused(format!(
                 "{name} answers at its old address too. Stop it there: two processes of one member must never run"
             )));

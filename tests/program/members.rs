@@ -132,6 +132,19 @@ fn a_change_that_would_stop_the_cluster_is_refused() {
     refusal(&cluster, &["remove", "n3"], 3, "no quorum confirms");
 }
 
+#[test]
+fn a_member_that_still_runs_gets_no_address_of_another_process() {
+    let (cluster, log) = (Cluster::new("runs-twice"), Log::new());
+    let _members = cluster.start(&log);
+    all_take_part(&cluster);
+    let ports = free_ports(2).unwrap();
+    let [leader, acceptor] = [0, 1].map(|it| format!("127.0.0.1:{}", ports[it]));
+    let at = ["--leader", &leader, "--acceptor", &acceptor];
+    let _second = node(&cluster, "n3", &[&["--join", "--data", "second"], &at[..]].concat(), &log);
+    log.says("It waits for `synod member replace n3");
+    refusal(&cluster, &[&["replace", "n3"], &at[..]].concat(), 4, "answers at its old address too");
+}
+
 /// The other members still have the file with the old addresses.
 #[test]
 fn a_member_moves_to_addresses_that_the_operators_file_has_already() {

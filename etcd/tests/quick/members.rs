@@ -193,6 +193,15 @@ async fn a_member_gets_its_new_url_before_it_moves_there() {
     eventually("the moved member votes", async || etcd.put(put("a", "1")).await.ok()).await;
 }
 
+#[tokio::test]
+async fn a_member_moves_to_a_name_of_its_own_address() {
+    let cluster = Cluster::of_peers(3, &[]).await;
+    let id = cluster.client(2).await.status().await.unwrap().header.unwrap().member_id;
+    let peer_urls = vec![cluster.peer_url(2).replace("127.0.0.1", "localhost")];
+    cluster.client(0).await.update_member(MemberUpdateRequest { id, peer_urls }).await.unwrap();
+    cluster.log_with(2, "epoch 1 begins").await;
+}
+
 /// Linux has all addresses of 127.0.0.0/8.
 #[cfg(target_os = "linux")]
 #[tokio::test]
