@@ -15,6 +15,7 @@ use crate::common::*;
 
 const MIB: usize = 1 << 20;
 const SERVING: i32 = 1;
+const LARGE_QUOTA: &[&str] = &["--quota-backend-bytes", "8000000000"];
 
 #[derive(Default)]
 struct Counts {
@@ -41,8 +42,7 @@ async fn write(mut etcd: Etcd, request: PutRequest, as_txn: bool, counts: Arc<Co
 }
 
 /// Runs all other calls on the connection of the writers.
-async fn other_calls_are_served(writers: usize, value: usize, as_txn: bool) {
-    let cluster = Cluster::start(3, &["--quota-backend-bytes", "8000000000"]).await;
+async fn other_calls_are_served(cluster: Cluster, writers: usize, value: usize, as_txn: bool) {
     let primary = cluster.primary().await;
     let etcd = cluster.client(primary).await;
     let follower = cluster.client((primary + 1) % 3).await;
@@ -90,12 +90,18 @@ async fn other_calls_are_served(writers: usize, value: usize, as_txn: bool) {
 
 #[tokio::test]
 async fn large_puts_keep_out_no_other_call() {
-    other_calls_are_served(60, MIB, false).await;
+    other_calls_are_served(Cluster::start(3, LARGE_QUOTA).await, 60, MIB, false).await;
 }
 
 #[tokio::test]
 async fn transactions_keep_out_no_other_call() {
-    other_calls_are_served(2000, 32_000, true).await;
+    other_calls_are_served(Cluster::start(3, LARGE_QUOTA).await, 2000, 32_000, true).await;
+}
+
+#[tokio::test]
+async fn members_with_one_port_keep_out_no_other_call() {
+    other_calls_are_served(Cluster::of_peers(3, LARGE_QUOTA).await, 60, MIB, false).await;
+    other_calls_are_served(Cluster::of_peers(3, LARGE_QUOTA).await, 2000, 32_000, true).await;
 }
 
 #[tokio::test]
