@@ -6,10 +6,10 @@
 //! Whatever happens without a client happens in a **tick**: a command that the primary proposes when something is
 //! [due](StateMachine::due). A tick ends leases and frees memory, a batch at a time.
 //!
-//! | version | after an outage or an election, a lease | changes of users and roles, and plans for members |
-//! | --- | --- | --- |
-//! | 0 | has its whole time again | are ignored |
-//! | 1 | has the time that it had before | take effect |
+//! | version | after an outage or an election, a lease | the ids of leases | changes of users and roles, and plans for members |
+//! | --- | --- | --- | --- |
+//! | 0 | has its whole time again | look random | are ignored |
+//! | 1 | has the time that it had before | grow | take effect |
 
 pub mod auth;
 pub mod budget;
@@ -46,6 +46,8 @@ const BATCH: usize = 1000;
 const SETTLED_PER_COMMAND: usize = 8;
 /// Compacted history is freed only after this many milliseconds, for responses and watchers that are about to need it.
 const SWEEP_DELAY: u64 = 1000;
+/// The low bits of a lease's id, which are those of its position in the log. The others hold the time until the year 2109.
+const INSTANCE_BITS: u32 = 21;
 /// In version 0, there has been an outage if a lease is overdue by this many milliseconds without any command.
 const OUTAGE: u64 = 1000;
 /// The highest revision that an import or a restore may set. It leaves room for all later writes.
@@ -282,8 +284,13 @@ impl Store {
         Some(alarm)
     }
 
-    /// Chooses an id that looks random, and is the same at all members.
+    /// Chooses an id that is the same at all members. As at etcd, it grows with the time, so leases that end together do
+    /// so in the order of their grants. If a client has taken it, or in version 0, it looks random.
     fn unused_lease_id(&self, instance: Instance, now: u64) -> i64 {
+        let growing = (now << INSTANCE_BITS | instance.0 & ((1 << INSTANCE_BITS) - 1)) as i64;
+        if self.version >= 1 && growing > 0 && self.leases.get(growing).is_none() {
+            return growing;
+        }
         let mut attempt = 0;
         loop {
             let id = id_of(&[instance.0, now, attempt].map(u64::to_le_bytes).concat()) as i64;

@@ -220,6 +220,22 @@ fn a_lease_ends_after_its_time_from_the_last_renewal() {
 }
 
 #[test]
+fn the_ids_of_leases_grow_from_version_1_on() {
+    let grant = |log: &mut Log, instance, id| {
+        log.instance = Instance(instance);
+        let grant = Some(LeaseGrantRequest { ttl: 30, id });
+        log.run(Command { grant, ..default() }).unwrap().leases[0].id
+    };
+    for version in [0, 1] {
+        let log = &mut Log::of_version(version);
+        let ids: Vec<i64> = (100..120).map(|instance| grant(log, instance, 0)).collect();
+        assert_eq!(ids.is_sorted(), version == 1);
+        let taken = grant(log, 120, ids[19] + 2);
+        assert_ne!(grant(log, 121, 0), taken);
+    }
+}
+
+#[test]
 fn in_version_0_a_new_primary_gives_each_lease_its_whole_time() {
     let mut log = Log::with_lease_of_ten_seconds(0);
     log.now += 10_400;
