@@ -200,10 +200,12 @@ impl Front {
     fn unused_urls(&self, store: &Store, texts: &[String], owner: Option<u64>) -> Result<Vec<Url>> {
         let members = self.members_in(store)?;
         let others = members.iter().filter(|listed| Some(listed.member.id) != owner);
-        let taken: Vec<&String> = others.flat_map(|listed| &listed.member.peer_urls).collect();
+        let mut taken: Vec<&String> = others.flat_map(|listed| &listed.member.peer_urls).collect();
         // Under `node`, the list has URLs with `udp://`, which would be refused for their scheme.
         require(!texts.iter().any(|text| taken.contains(&text)), PEER_URL_EXISTS)?;
         let urls = parse_urls(texts)?;
+        // A member that is added there never takes the UDP port of its URL. One that moves does.
+        taken.retain(|url| owner.is_some() || !url.starts_with("udp://"));
         let is_taken = |url: &Url| taken.iter().any(|taken| address_in(taken) == url.address());
         require(!urls.iter().any(is_taken), PEER_URL_EXISTS)?;
         Ok(urls)

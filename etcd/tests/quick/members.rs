@@ -9,6 +9,7 @@ use synod_etcd::store::{Command, Plan};
 
 use crate::common::cluster::*;
 use crate::common::*;
+use crate::services::http_text;
 use crate::store::Log;
 
 async fn listed(etcd: &Etcd) -> Vec<(String, Vec<String>, bool)> {
@@ -84,6 +85,9 @@ async fn a_cluster_of_one_grows_and_shrinks_in_etcds_order() {
     cluster.run_among(1, &[0, 1], &[EXISTING]);
     let status = cluster.client(1).await.status().await.unwrap();
     assert_eq!((status.is_learner, status.header.unwrap().member_id), (true, learner.id));
+    for (n, status) in [(0, 200), (1, 503)] {
+        assert_eq!(http_text(&cluster.url(n), "GET /readyz/non_learner", "").await.0, status);
+    }
     eventually("a promotion", async || etcd.promote_member(learner.clone()).await.ok()).await;
     assert_eq!(etcd.promote_member(learner.clone()).await, Err(NOT_LEARNER));
     let elsewhere = MemberUpdateRequest { id: learner.id, peer_urls: vec![cluster.peer_url(5)] };
