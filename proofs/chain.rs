@@ -5,11 +5,12 @@
 //! the guard of "decide" is that theorem. The theorem needs all roles of an epoch to agree on its members, and
 //! "one epoch a number" shows that they do. Both hold together by induction over the steps of a run.
 
+use super::limit::Limit;
 use super::logic::{Element, Formula, Relation, Sort, Var, equal, exists, forall};
-use super::spec::actions::{adds, adds_one, guard};
+use super::spec::actions::{action, adds, adds_one, guard};
 use super::spec::invariant::named;
-use super::spec::vocabulary::{I, INSTANCE, V, VALUE, W};
-use super::spec::{Action, Change, Guard, Named, Specification};
+use super::spec::vocabulary::{EARLIER, I, INSTANCE, J, K, V, VALUE, W};
+use super::spec::{Action, Named, Specification};
 
 /// The sort of epochs. An epoch has a number, a first instance, and members.
 pub const EPOCH: Sort = Sort("epoch");
@@ -21,8 +22,6 @@ pub const MAJORITY: Sort = Sort("majority");
 const SMALL: [(Sort, Element); 5] =
     [(EPOCH, 3), (INSTANCE, 3), (VALUE, 2), (LEADER, 2), (MAJORITY, 2)];
 
-/// `i < j`: instance `i` comes before instance `j`.
-static BEFORE: Relation = Relation::infix("before", "<", &[INSTANCE, INSTANCE]);
 /// `first(i)`: `i` is instance 0.
 static FIRST: Relation = Relation::new("first", &[INSTANCE]);
 /// `next(i, j)`: `j` is the instance after `i`.
@@ -52,8 +51,6 @@ static RELEASED: Relation = Relation::new("released", &[EPOCH, INSTANCE]);
 pub const E: Var = Var::new("e", EPOCH);
 const F: Var = Var::new("f", EPOCH);
 const G: Var = Var::new("g", EPOCH);
-const J: Var = Var::new("j", INSTANCE);
-const K: Var = Var::new("k", INSTANCE);
 const L: Var = Var::new("l", LEADER);
 const S: Var = Var::new("s", MAJORITY);
 const T: Var = Var::new("t", MAJORITY);
@@ -62,42 +59,46 @@ const RULES: &str = "src/paxos/rules.rs";
 
 pub fn chain() -> Specification {
     Specification {
-        fixed: vec![&BEFORE, &FIRST, &NEXT, &OLDER, &FOUNDING, &LEADS, &OF, &AMONG],
+        title: "the chain of epochs",
+        base: None,
+        fixed: vec![&EARLIER, &FIRST, &NEXT, &OLDER, &FOUNDING, &LEADS, &OF, &AMONG],
         state: vec![&DECIDED, &AT, &APPLIED, &DONE, &KEPT, &RELEASED],
         axioms: [of_instances(), of_epochs()].concat(),
         also: vec![named(
             "no instance is before itself",
             "the order of instances is strict",
-            forall([I], !BEFORE.of([I, I])),
+            forall([I], !EARLIER.of([I, I])),
         )],
         actions: [of_the_log(), of_the_release()].concat(),
         invariant: invariant(),
         safety: safety(),
+        limit: Limit::default(),
         small: &SMALL,
     }
 }
 
 fn of_instances() -> Vec<Named> {
-    let up_to_i = || BEFORE.of([K, I]) | equal(K, I);
+    let up_to_i = || EARLIER.of([K, I]) | equal(K, I);
     vec![
         named(
             "instances are in a row",
             "of two instances, one comes first",
-            forall([I, J], BEFORE.of([I, J]) | BEFORE.of([J, I]) | equal(I, J)),
+            forall([I, J], EARLIER.of([I, J]) | EARLIER.of([J, I]) | equal(I, J)),
         ),
         named(
             "nothing is skipped",
             "an instance comes before its next one, and no other is between them",
             forall(
                 [I, J],
-                NEXT.of([I, J])
-                    .implies(BEFORE.of([I, J]) & forall([K], BEFORE.of([K, J]).implies(up_to_i()))),
+                NEXT.of([I, J]).implies(
+                    EARLIER.of([I, J]) & forall([K], EARLIER.of([K, J]).implies(up_to_i())),
+                ),
             ),
         ),
         named(
             "the first is first",
             "no instance comes before the first",
-            forall([I, J], FIRST.of([I]).implies(!BEFORE.of([J, I]))),
+            forall([I, J], FIRST.of([I]).implies(!EARLIER.of([J, I]))),
         ),
         named(
             "one predecessor",
@@ -146,16 +147,6 @@ fn of_epochs() -> Vec<Named> {
             ),
         ),
     ]
-}
-
-fn action(
-    name: &'static str,
-    words: &'static str,
-    parameters: &[Var],
-    guards: Vec<Guard>,
-    changes: Vec<Change>,
-) -> Action {
-    Action { name, words, parameters: parameters.to_vec(), claims: Vec::new(), guards, changes }
 }
 
 fn agrees() -> Formula {
@@ -247,10 +238,10 @@ fn of_the_release() -> Vec<Action> {
             "they have it on disk",
             "all of this majority have a durable snapshot up to the trim point",
             &[(RULES, "fn trim_point("), (RULES, "kept: KnownSnapshots::kept_until")],
-            forall([L, J], (AMONG.of([L, S]) & BEFORE.of([J, I])).implies(KEPT.of([L, J]))),
+            forall([L, J], (AMONG.of([L, S]) & EARLIER.of([J, I])).implies(KEPT.of([L, J]))),
         ),
     ];
-    let kept = adds(&KEPT, [L, J], |[l, j]| equal(l, L) & BEFORE.of([j, I]));
+    let kept = adds(&KEPT, [L, J], |[l, j]| equal(l, L) & EARLIER.of([j, I]));
     vec![
         action("keep", "a leader's snapshot becomes durable", &[L, I], Vec::new(), vec![kept]),
         action(
@@ -293,7 +284,7 @@ fn invariant() -> Vec<Named> {
         named(
             "the log has no gaps",
             "all instances before a reached one are done",
-            forall([E, I, J], (AT.of([E, J]) & BEFORE.of([I, J])).implies(DONE.of([I]))),
+            forall([E, I, J], (AT.of([E, J]) & EARLIER.of([I, J])).implies(DONE.of([I]))),
         ),
         named(
             "epochs follow from the log",
@@ -314,7 +305,7 @@ fn invariant() -> Vec<Named> {
             "a later instance belongs to the same epoch, or to one with a higher number",
             forall(
                 [E, I, F, J],
-                (AT.of([E, I]) & AT.of([F, J]) & BEFORE.of([I, J]))
+                (AT.of([E, I]) & AT.of([F, J]) & EARLIER.of([I, J]))
                     .implies(equal(E, F) | OLDER.of([E, F])),
             ),
         ),
@@ -325,7 +316,7 @@ fn invariant() -> Vec<Named> {
                 [E, I],
                 RELEASED
                     .of([E, I])
-                    .implies(AT.of([E, I]) & forall([J], BEFORE.of([J, I]).implies(is_kept()))),
+                    .implies(AT.of([E, I]) & forall([J], EARLIER.of([J, I]).implies(is_kept()))),
             ),
         ),
     ]

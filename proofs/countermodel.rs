@@ -11,7 +11,7 @@ use std::fmt;
 use super::ground::Sat;
 use super::logic::{Element, Formula, Relation, Sort, Structure, Valuation, Var, values_in_words};
 use super::obligation::{Moment, Obligation};
-use super::spec::vocabulary::{BALLOT, BELOW, MEMBER1, MEMBER2, NODE, name};
+use super::spec::vocabulary::{BALLOT, BELOW, FIXED, MEMBER1, MEMBER2, NODE, name};
 use super::spec::{Action, Named, Specification};
 
 /// A countermodel: a structure in which the hypotheses of a proof obligation are true, but its goal is false.
@@ -284,13 +284,17 @@ impl<'s> Explanation<'s> {
     pub fn action(&self) -> Option<&Action> {
         match self.obligation.moment {
             Moment::After(action) => self.specification.action(action),
-            Moment::Start | Moment::Always => None,
+            Moment::Start | Moment::Always | Moment::InTheEnd => None,
         }
     }
 
     fn formula(&self) -> Option<&Named> {
-        let Specification { invariant, safety, .. } = self.specification;
-        invariant.iter().chain(safety).find(|named| named.name == self.obligation.holds)
+        let Specification { invariant, safety, limit, .. } = self.specification;
+        invariant
+            .iter()
+            .chain(safety)
+            .chain(limit.formulas())
+            .find(|named| named.name == self.obligation.holds)
     }
 
     /// The name of an element for display. Ballots are numbered in ascending order.
@@ -365,10 +369,18 @@ impl fmt::Display for Explanation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Countermodel { structure, values } = self.countermodel;
         writeln!(f, "  there are   {}", self.things())?;
-        if !self.specification.fixed.contains(&&BELOW) {
-            writeln!(f, "  for which   {}", self.facts(&self.specification.fixed, structure))?;
+        let Specification { fixed, state, limit, .. } = self.specification;
+        // The line above has shown the order of the ballots, and the members of the quorums.
+        let unshown: Vec<_> = fixed.iter().copied().filter(|it| !FIXED.contains(it)).collect();
+        if !unshown.is_empty() {
+            writeln!(f, "  for which   {}", self.facts(&unshown, structure))?;
         }
-        writeln!(f, "  said so far {}", self.facts(&self.specification.state, structure))?;
+        if self.obligation.moment == Moment::InTheEnd {
+            writeln!(f, "  in the end  {}", self.facts(state, structure))?;
+            writeln!(f, "  in the run  {}", self.facts(&limit.relations, structure))?;
+        } else {
+            writeln!(f, "  said so far {}", self.facts(state, structure))?;
+        }
         let mut after = structure.clone();
         if let Some(action) = self.action() {
             let parameter = |(var, _): &&(Var, Element)| action.parameters.contains(var);
@@ -387,6 +399,9 @@ impl fmt::Display for Explanation<'_> {
         let refutation = after.refutation(&named.formula, values).unwrap_or_default();
         let bound = refutation.get(values.len()..).unwrap_or_default();
         writeln!(f, "  and yet     {}", named.words)?;
+        if bound.is_empty() {
+            return write!(f, "  wrong is    {}", named.formula);
+        }
         write!(f, "  wrong for   {}, in  {}", self.values(bound), named.formula)
     }
 }

@@ -1,5 +1,5 @@
-//! A proof by induction that a chosen value stays chosen. The proof covers any number of acceptors, quorums, ballots,
-//! instances and values. The proof uses first-order logic.
+//! Proofs that a chosen value stays chosen, that reads see it, and that a stable leader has its commands chosen. They use
+//! first-order logic, and cover any number of acceptors, quorums, ballots, instances and values.
 //!
 //! The proof does not depend on the code that runs, but `model/paxos/refinement` checks that each step of the code is a
 //! step of the specification.
@@ -9,6 +9,8 @@
 //! | [`logic`] | formulas, and finite structures in which they are true or false |
 //! | [`spec`] | the specification: actions, invariant, safety properties |
 //! | [`chain`] | a second specification, of the epochs in which members change |
+//! | [`reads`] | linearizable reads, on top of [`spec`] |
+//! | [`progress`], [`limit`] | the proof of progress, and the means to reason about whole runs |
 //! | [`obligation`] | the proof obligations, each as a single formula |
 //! | [`ground`] | the prover: finds instances of the hypotheses that cannot all be true, and checks them |
 //! | [`countermodel`] | small structures in which an obligation fails, and their explanation in words |
@@ -28,9 +30,14 @@ pub mod chain;
 pub mod countermodel;
 #[cfg(feature = "full")]
 pub mod ground;
+pub mod limit;
 pub mod logic;
 #[cfg(feature = "full")]
 pub mod obligation;
+#[cfg(feature = "full")]
+pub mod progress;
+#[cfg(feature = "full")]
+pub mod reads;
 #[cfg(feature = "full")]
 pub mod sensitivity;
 #[cfg(feature = "full")]

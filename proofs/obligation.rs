@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use super::limit::Lemma;
 use super::logic::{Formula, Relation, Var};
 use super::spec::vocabulary::{B, BELOW, X};
 use super::spec::{Action, Effect, Named, Specification};
@@ -14,6 +15,8 @@ pub enum Moment {
     After(&'static str),
     /// The formula must hold in every state in which the invariant holds.
     Always,
+    /// The formula must hold in the [limit](super::limit) of every run that satisfies the hypotheses.
+    InTheEnd,
 }
 
 /// A proof obligation, which says that the goal is true in every structure in which the hypotheses are true.
@@ -34,6 +37,7 @@ impl fmt::Display for Moment {
             Moment::Start => f.write_str("start"),
             Moment::After(action) => f.write_str(action),
             Moment::Always => f.write_str("always"),
+            Moment::InTheEnd => f.write_str("in the end"),
         }
     }
 }
@@ -62,22 +66,42 @@ impl Specification {
     pub fn obligations(&self) -> Vec<Obligation> {
         let start = self.invariant.iter().map(|named| self.at_the_start(named));
         let each = |action| self.invariant.iter().map(move |named| self.after(action, named));
-        let steps = self.actions.iter().flat_map(each);
+        let steps = self.all_actions().flat_map(each);
         let safety = self.safety.iter().map(|named| self.always(named));
-        start.chain(steps).chain(safety).collect()
+        let lemmas = self.limit.lemmas.iter().map(|lemma| self.in_the_end(lemma));
+        start.chain(steps).chain(safety).chain(lemmas).collect()
+    }
+
+    fn in_the_end(&self, lemma: &Lemma) -> Obligation {
+        let earlier = self.limit.formulas().take_while(|named| named.name != lemma.named.name);
+        let (used, unused): (Vec<_>, Vec<_>) =
+            self.given().chain(earlier).partition(|named| lemma.uses.contains(&named.name));
+        let Named { name, formula, .. } = &lemma.named;
+        let hypotheses = by_name(used).collect();
+        let mut obligation = self.obligation(Moment::InTheEnd, name, hypotheses, formula.clone());
+        // A countermodel then shows that no other choice of hypotheses would prove the lemma either.
+        obligation.also.extend(unused.into_iter().map(|named| named.formula.clone()));
+        obligation
+    }
+
+    /// The obligation to prove that no run is like the [example](super::limit::Limit::example). Its proof must fail,
+    /// because its countermodel shows that all hypotheses can hold together.
+    pub fn no_run(&self) -> Option<Obligation> {
+        let goal = !self.limit.example.clone()?;
+        let hypotheses = by_name(self.given().chain(self.limit.formulas())).collect();
+        Some(self.obligation(Moment::InTheEnd, "no run has all hypotheses", hypotheses, goal))
     }
 
     fn at_the_start(&self, named: &Named) -> Obligation {
         let state = self.state.iter().map(|relation| empty(relation));
-        let hypotheses = by_name(&self.axioms).chain(state).collect();
+        let hypotheses = by_name(self.all_axioms()).chain(state).collect();
         let (moment, goal) = (Moment::Start, named.formula.clone());
         self.obligation(moment, named.name, hypotheses, goal)
     }
 
     fn after(&self, action: &Action, named: &Named) -> Obligation {
         let guards = action.guards.iter().map(|guard| &guard.named);
-        let known = self.axioms.iter().chain(&self.invariant);
-        let hypotheses = by_name(known.chain(guards));
+        let hypotheses = by_name(self.given().chain(guards));
         let goal = action.before(&named.formula);
         self.obligation(Moment::After(action.name), named.name, hypotheses.collect(), goal)
     }
@@ -95,7 +119,7 @@ impl Specification {
         });
         let goal = Formula::And(unchanged.collect());
         let guards = action.guards.iter().map(|guard| &guard.named);
-        let known = self.axioms.iter().chain(&self.invariant).chain(&self.safety);
+        let known = self.given().chain(&self.safety);
         let hypotheses = by_name(known.chain(guards)).collect();
         self.obligation(Moment::After(action.name), "nothing changes", hypotheses, goal)
     }
@@ -124,7 +148,7 @@ impl Specification {
     }
 
     fn always(&self, named: &Named) -> Obligation {
-        let hypotheses = by_name(self.axioms.iter().chain(&self.invariant)).collect();
+        let hypotheses = by_name(self.given()).collect();
         let (moment, goal) = (Moment::Always, named.formula.clone());
         self.obligation(moment, named.name, hypotheses, goal)
     }

@@ -6,14 +6,15 @@ use std::fmt;
 use super::countermodel::Countermodel;
 use super::ground::{Outcome, Problem, ProofError, prove};
 use super::obligation::Obligation;
-use super::spec::faults::{FAULTS, Fault};
-use super::spec::{Specification, specifications};
+use super::spec::faults::{Fault, faults};
+use super::spec::{Specification, paxos, specifications};
 
 /// A change to the specification after which the proof must fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Without {
     Axiom(&'static str),
     Conjunct(&'static str),
+    Hypothesis(&'static str),
     /// A guard is removed from an action. The two values are the name of the action and the name of the guard.
     Guard(&'static str, &'static str),
     Fault(&'static str),
@@ -54,9 +55,9 @@ impl Specification {
     }
 }
 
-/// Returns all possible changes: the removal of each axiom, conjunct and guard, and the addition of each fault.
+/// Returns all possible changes: the removal of each axiom, conjunct, guard and hypothesis, and the addition of each fault.
 pub fn changes() -> Vec<Without> {
-    let faults = FAULTS.iter().map(|fault| Without::Fault(fault.name));
+    let faults = faults().map(|fault| Without::Fault(fault.name));
     specifications().iter().flat_map(parts).chain(faults).collect()
 }
 
@@ -66,7 +67,8 @@ fn parts(whole: &Specification) -> Vec<Without> {
     let guards = whole.actions.iter().flat_map(|action| {
         action.guards.iter().map(|guard| Without::Guard(action.name, guard.named.name))
     });
-    axioms.chain(conjuncts).chain(guards).collect()
+    let hypotheses = whole.limit.hypotheses.iter().map(|it| Without::Hypothesis(it.named.name));
+    axioms.chain(conjuncts).chain(guards).chain(hypotheses).collect()
 }
 
 /// Makes one change after another to the specification, and returns the proof obligations that fail after each change.
@@ -80,6 +82,7 @@ impl fmt::Display for Without {
         match self {
             Without::Axiom(name) => write!(f, "without the axiom '{name}'"),
             Without::Conjunct(name) => write!(f, "without the conjunct '{name}'"),
+            Without::Hypothesis(name) => write!(f, "without the hypothesis '{name}'"),
             Without::Guard(action, name) => write!(f, "without the guard '{name}' of {action}"),
             Without::Fault(name) => write!(f, "with the fault '{name}'"),
         }
@@ -89,8 +92,15 @@ impl fmt::Display for Without {
 impl Without {
     /// The specification to which this change applies.
     pub fn whole(self) -> Specification {
-        let [paxos, chain] = specifications();
-        if parts(&chain).contains(&self) { chain } else { paxos }
+        if let Some(fault) = self.fault() {
+            return (fault.of)();
+        }
+        let mut all = specifications().into_iter();
+        all.find(|whole| parts(whole).contains(&self)).unwrap_or_else(paxos)
+    }
+
+    pub fn fault(self) -> Option<&'static Fault> {
+        faults().find(|fault| self == Without::Fault(fault.name))
     }
 
     pub fn specification(self) -> Specification {
@@ -102,10 +112,10 @@ impl Without {
                 let of = specification.actions.iter_mut().filter(|action| action.name == name);
                 of.for_each(|action| action.guards.retain(|own| own.named.name != guard));
             }
-            Without::Fault(name) => {
-                let fault = FAULTS.iter().find(|fault| fault.name == name);
-                return fault.map_or(specification, Fault::specification);
+            Without::Hypothesis(name) => {
+                specification.limit.hypotheses.retain(|it| it.named.name != name);
             }
+            Without::Fault(_) => return self.fault().map_or(specification, Fault::specification),
         }
         specification
     }

@@ -71,7 +71,7 @@ impl Query {
 
 impl Specification {
     /// Creates one query for each proof obligation, and one query for each action, which shows that the action is
-    /// possible.
+    /// possible. One more shows that the hypotheses about runs have a model.
     pub fn queries(&self) -> Vec<Query> {
         let obligations = self.obligations();
         let shown = obligations.iter().map(|o| Query::new(o.to_string(), Answer::Unsat, o));
@@ -79,7 +79,10 @@ impl Specification {
             let about = format!("{} can happen", action.name);
             Query::new(about, Answer::Sat, &self.idle(action))
         });
-        shown.chain(possible).collect()
+        let run = self
+            .no_run()
+            .map(|it| Query::new("the hypotheses have a model".into(), Answer::Sat, &it));
+        shown.chain(possible).chain(run).collect()
     }
 }
 

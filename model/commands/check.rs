@@ -18,7 +18,7 @@ use crate::model::paxos::report::Verdict as PropertyVerdict;
 use crate::model::paxos::scope::{self, Measured};
 use crate::model::paxos::system::{Effort, LeftOut, System};
 use crate::model::paxos::systems::{LARGEST, measured_system, system, systems};
-use crate::proof::spec::faults::FAULTS;
+use crate::proof::spec::faults::faults;
 use crate::text::{counted, unknown};
 
 /// Visit every reachable state of each system, and check its properties.
@@ -222,7 +222,7 @@ pub(super) fn find_among(
 }
 
 pub(super) fn find_mutant(name: &str) -> Result<&'static Mutant, String> {
-    let elsewhere = || FAULTS.iter().any(|fault| fault.name == name);
+    let elsewhere = || faults().any(|fault| fault.name == name);
     mutant(name).ok_or_else(|| match elsewhere() {
         true => format!(
             "'{name}' is no mutant of the code, but a fault of the specification: synod prove --fault {name}"

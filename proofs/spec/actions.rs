@@ -16,6 +16,18 @@ pub fn guard(name: &'static str, words: &'static str, upheld: Upheld, formula: F
     Guard { named: Named { name, words, formula }, upheld }
 }
 
+/// An action without claims.
+#[cfg(feature = "full")]
+pub fn action(
+    name: &'static str,
+    words: &'static str,
+    parameters: &[Var],
+    guards: Vec<Guard>,
+    changes: Vec<Change>,
+) -> Action {
+    Action { name, words, parameters: parameters.to_vec(), claims: Vec::new(), guards, changes }
+}
+
 /// A variable for an argument of a relation. The variable differs from the action's parameter with the same name.
 fn other(var: Var) -> Var {
     Var { index: 1, ..var }

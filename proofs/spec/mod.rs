@@ -27,6 +27,7 @@ pub mod vocabulary;
 use std::collections::BTreeSet;
 
 use self::vocabulary::{BALLOT, INSTANCE, NODE, QUORUM1, QUORUM2, VALUE};
+use super::limit::Limit;
 use super::logic::{Element, Formula, Relation, Sort, Var};
 use super::logic::{Structure, Valuation};
 
@@ -79,6 +80,10 @@ pub struct Action {
 /// any elements.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Specification {
+    pub title: &'static str,
+    /// The specification to which this one adds relations and actions. Its invariant is given here, because these actions
+    /// change none of its relations. Its actions must preserve this invariant too.
+    pub base: Option<Box<Specification>>,
     /// The relations that never change.
     pub fixed: Vec<&'static Relation>,
     pub state: Vec<&'static Relation>,
@@ -90,6 +95,7 @@ pub struct Specification {
     pub invariant: Vec<Named>,
     /// The safety properties that follow from the invariant.
     pub safety: Vec<Named>,
+    pub limit: Limit,
     /// The maximum number of elements of each sort in countermodels.
     pub small: &'static [(Sort, Element)],
 }
@@ -98,14 +104,17 @@ pub struct Specification {
 pub const SMALL: [(Sort, Element); 6] =
     [(NODE, 3), (BALLOT, 3), (INSTANCE, 1), (VALUE, 2), (QUORUM1, 2), (QUORUM2, 2)];
 
-/// The specifications of one epoch and of the chain of epochs. No name occurs in both.
+/// All specifications. No name of an action or a formula occurs in two, but for those of guards.
 #[cfg(feature = "full")]
-pub fn specifications() -> [Specification; 2] {
-    [paxos(), super::chain::chain()]
+pub fn specifications() -> [Specification; 5] {
+    use super::{chain, progress, reads};
+    [paxos(), chain::chain(), reads::reads(), progress::highest_ballot(), progress::progress()]
 }
 
 pub fn paxos() -> Specification {
     Specification {
+        title: "agreement",
+        base: None,
         fixed: vocabulary::FIXED.to_vec(),
         state: vocabulary::STATE.to_vec(),
         axioms: invariant::axioms(),
@@ -113,17 +122,51 @@ pub fn paxos() -> Specification {
         actions: actions::actions(),
         invariant: invariant::invariant(),
         safety: invariant::safety(),
+        limit: Limit::default(),
         small: &SMALL,
     }
 }
 
 impl Specification {
+    /// Returns a specification that adds nothing to its base yet.
+    #[cfg(feature = "full")]
+    pub fn on_top_of(base: Specification, title: &'static str) -> Self {
+        Specification {
+            title,
+            axioms: Vec::new(),
+            actions: Vec::new(),
+            invariant: Vec::new(),
+            safety: Vec::new(),
+            base: Some(Box::new(base.clone())),
+            ..base
+        }
+    }
+
+    /// The axioms, with those of the base.
+    #[cfg(feature = "full")]
+    pub fn all_axioms(&self) -> impl Iterator<Item = &Named> {
+        self.base.iter().flat_map(|base| &base.axioms).chain(&self.axioms)
+    }
+
+    /// The axioms and the invariant, with those of the base.
+    #[cfg(feature = "full")]
+    pub fn given(&self) -> impl Iterator<Item = &Named> {
+        let of_base = self.base.iter().flat_map(|base| &base.invariant);
+        self.all_axioms().chain(of_base).chain(&self.invariant)
+    }
+
+    /// The actions, with those of the base.
+    pub fn all_actions(&self) -> impl Iterator<Item = &Action> {
+        self.base.iter().flat_map(|base| &base.actions).chain(&self.actions)
+    }
+
     /// Finds the first formal error that would change the meaning of the proof. A formal error is either a relation
     /// whose arguments have the wrong sorts, or a free variable. Apart from an action's own parameters, only
     /// [`vocabulary::NOOP`] may be a free variable.
     #[cfg(test)]
     pub fn ill_formed(&self) -> Option<String> {
         let parts = [&self.axioms, &self.also, &self.invariant, &self.safety].into_iter().flatten();
+        let parts = parts.chain(self.limit.formulas());
         let parts = parts.map(|part| (part.name, &part.formula, Vec::new()));
         let guards = self.actions.iter().flat_map(|action| {
             let guard = |guard: &'_ Guard| (guard.named.name, guard.named.formula.clone());
@@ -148,7 +191,7 @@ impl Specification {
     }
 
     pub fn action(&self, name: &str) -> Option<&Action> {
-        self.actions.iter().find(|action| action.name == name)
+        self.all_actions().find(|action| action.name == name)
     }
 }
 

@@ -18,6 +18,8 @@ pub const VALUE: Sort = Sort("value");
 
 /// `x < b`: ballot `x` is lower than ballot `b`.
 pub static BELOW: Relation = Relation::infix("below", "<", &[BALLOT, BALLOT]);
+/// `i < j`: instance `i` comes before instance `j`. Agreement does not depend on this order.
+pub static EARLIER: Relation = Relation::infix("before", "<", &[INSTANCE, INSTANCE]);
 /// `n ∈ p`: acceptor `n` belongs to phase 1 quorum `p`.
 pub static MEMBER1: Relation = Relation::infix("member1", "∈", &[NODE, QUORUM1]);
 /// `n ∈ q`: acceptor `n` belongs to phase 2 quorum `q`.
@@ -69,6 +71,8 @@ pub const B: Var = Var::new("b", BALLOT);
 pub const X: Var = Var::new("x", BALLOT);
 pub const Y: Var = Var::new("y", BALLOT);
 pub const I: Var = Var::new("i", INSTANCE);
+pub const J: Var = Var::new("j", INSTANCE);
+pub const K: Var = Var::new("k", INSTANCE);
 pub const V: Var = Var::new("v", VALUE);
 pub const W: Var = Var::new("w", VALUE);
 

@@ -28,19 +28,19 @@ fn everything_is_proved_in_a_table_and_in_json() {
     assert_eq!(output.status.code(), Some(0));
     let text = out(&output);
     let rows = text.lines().filter(|line| line.trim_end().ends_with(" proved")).count();
-    assert_eq!(rows, 16, "{text}");
-    assert!(text.contains("132 obligations proved, ") && text.contains("agreement"), "{text}");
+    assert_eq!(rows, 5, "{text}");
+    assert!(text.contains("338 obligations proved, ") && text.contains("agreement"), "{text}");
 
     let text = out(&prove(&["--each"]));
     let rows = text.lines().filter(|line| line.trim_end().ends_with(" proved")).count();
-    assert_eq!(rows, 132, "{text}");
+    assert_eq!(rows, 338, "{text}");
 
     let output = prove(&["--json"]);
     assert_eq!(output.status.code(), Some(0));
     let report = json(&output);
     assert_eq!(report["holds"], true);
     let obligations = report["obligations"].as_array().unwrap();
-    assert_eq!(obligations.len(), 132);
+    assert_eq!(obligations.len(), 338);
     for one in obligations {
         for key in ["moment", "holds", "instances", "learned", "lessons", "milliseconds"] {
             assert!(!one[key].is_null(), "no '{key}' in {one}");
@@ -57,6 +57,8 @@ fn the_specification_names_what_upholds_it() {
         "accept(n: node, b: ballot, i: instance, v: value)",
         "src/paxos/rules.rs: may_accept: |promised, asked| asked >= promised",
         "then left(n1, x1) where n1 = n ∧ x1 < b",
+        "∀ n, i. up(n) ∧ accept_sent(n, i) → accept_heard(n, i)",
+        "by: the leader is elected; a proposal is decided;",
     ] {
         assert!(text.contains(part), "no '{part}' in {text}");
     }
@@ -68,12 +70,13 @@ fn everything_is_needed_and_every_fault_is_found() {
     let output = prove(&["--sensitivity"]);
     assert_eq!(output.status.code(), Some(0));
     let text = out(&output);
-    let last = "53 of 53 axioms, conjuncts and guards are needed; 16 of 16 faults are found.";
+    let last = "125 of 125 axioms, conjuncts, guards and hypotheses are needed; 29 of 29 faults";
     assert!(text.contains(last) && text.contains("2 acceptors, 3 ballots, 2 values"), "{text}");
 
     let report = json(&prove(&["--sensitivity", "--json"]));
     assert_eq!(report["holds"], true);
-    assert_eq!(report["actions"].as_array().unwrap().len(), 12);
+    assert_eq!(report["actions"].as_array().unwrap().len(), 28);
+    assert_eq!(report["model"], "1 acceptor, 3 instances, 2 values");
     for change in report["changes"].as_array().unwrap() {
         assert!(change["fails"].as_u64().unwrap() > 0, "{change}");
         assert!(change["first"].is_string() && change["counterexample"].is_string(), "{change}");
@@ -85,8 +88,8 @@ fn each_action_is_shown_in_a_state_in_which_it_can_happen() {
     let output = prove(&["--examples"]);
     assert_eq!(output.status.code(), Some(0));
     let text = out(&output);
-    assert_eq!(text.matches(" can happen:").count(), 12, "{text}");
-    assert_eq!(text.matches("afterwards  + ").count(), 12, "{text}");
+    assert_eq!(text.matches(" can happen:").count(), 28, "{text}");
+    assert_eq!(text.matches("afterwards  + ").count(), 28, "{text}");
     assert!(text.contains("afterwards  + learned(i1, v1)"), "{text}");
 }
 
@@ -109,12 +112,23 @@ fn each_failure_is_told_as_a_story() {
 }
 
 #[test]
+fn a_bug_of_progress_is_told_as_a_run_that_gets_stuck() {
+    let output = prove(&["--fault", "idle-after-handover"]);
+    assert_eq!(output.status.code(), Some(1));
+    let text = out(&output);
+    for part in ["in the end: the log ends only for lack of work", "taken(v1)", "handover_failed()"]
+    {
+        assert!(text.contains(part), "no '{part}' in {text}");
+    }
+}
+
+#[test]
 fn impossible_arguments_are_refused() {
     let bad: [(&[&str], &str); 7] = [
         (&["--fault", "none"], "there is no fault 'none'; there are:\n  stale-accept, "),
         (
             &["--without", "none"],
-            "no axiom, conjunct or guard 'none'; there are:\n  'ballots are in",
+            "no axiom, conjunct, guard or hypothesis 'none'; there are:\n  'ballots are in",
         ),
         (&["--solver", "/no/such/z3"], "cannot start the solver '/no/such/z3'"),
         (&["--solver", "/no/such/z3"], "apt-get install z3 cvc5"),
@@ -136,9 +150,9 @@ fn every_question_is_written_into_a_file() {
     let into = folder.join("a/b").display().to_string();
     let output = prove(&["--smt2", &into]);
     assert_eq!(output.status.code(), Some(0));
-    assert!(out(&output).starts_with("213 files are in "), "{}", out(&output));
+    assert!(out(&output).starts_with("521 files are in "), "{}", out(&output));
     let files: Vec<_> = fs::read_dir(&into).unwrap().map(|entry| entry.unwrap().path()).collect();
-    assert_eq!(files.len(), 213);
+    assert_eq!(files.len(), 521);
     for file in files {
         let text = fs::read_to_string(&file).unwrap();
         let code = text.lines().filter(|line| !line.starts_with(';')).collect::<String>();
@@ -162,7 +176,7 @@ fn a_solver_that_is_right_agrees() {
     assert_eq!(output.status.code(), Some(0), "{}", err(&output));
     let report = json(&output);
     assert_eq!(report["holds"], true);
-    assert_eq!(report["solvers"][0]["queries"].as_array().unwrap().len(), 213);
+    assert_eq!(report["solvers"][0]["queries"].as_array().unwrap().len(), 521);
 }
 
 #[test]
@@ -184,7 +198,7 @@ fn a_solver_that_disagrees_or_does_not_know_fails() {
         ": it failed, and said: unsat; no such option; must be unsat".to_owned(),
         ": no answer; no such option; must be unsat".to_owned(),
         " more questions were not asked, as earlier ".to_owned(),
-        "771 ANSWERS ARE NOT AS THEY MUST BE.".to_owned(),
+        "1901 ANSWERS ARE NOT AS THEY MUST BE.".to_owned(),
     ] {
         assert!(text.contains(&line), "no '{line}' in {text}");
     }
@@ -220,6 +234,6 @@ fn a_solver_that_always_hangs_is_soon_given_up() {
     assert_eq!(output.status.code(), Some(1), "{}", err(&output));
     let text = out(&output);
     assert!(text.contains(" more questions were not asked, as earlier "), "{text}");
-    assert!(text.contains("213 ANSWERS ARE NOT AS THEY MUST BE."), "{text}");
+    assert!(text.contains("521 ANSWERS ARE NOT AS THEY MUST BE."), "{text}");
     assert!(text.lines().count() < 20, "{text}");
 }

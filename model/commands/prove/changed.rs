@@ -12,14 +12,16 @@ use crate::model::paxos::mutants::mutant;
 use crate::proof::chain::EPOCH;
 use crate::proof::countermodel::{Countermodel, Explanation};
 use crate::proof::sensitivity::{Row, Without, changes};
-use crate::proof::spec::faults::FAULTS;
+use crate::proof::spec::faults::faults;
 use crate::proof::spec::vocabulary::{BALLOT, INSTANCE, NODE, VALUE};
-use crate::proof::spec::{Named, specifications};
+use crate::proof::spec::{Specification, paxos, specifications};
 use crate::text::{counted, unknown};
 
 #[derive(Serialize)]
 struct Json {
     actions: Vec<Happens>,
+    /// The size of a model of all hypotheses about runs; `None` if no small one was found.
+    model: Option<String>,
     changes: Vec<Changed>,
     holds: bool,
 }
@@ -59,9 +61,11 @@ impl Changed {
 }
 
 fn size(countermodel: &Countermodel) -> String {
-    let is_of_paxos = countermodel.structure.sizes().contains_key(&NODE);
-    let [one, two] = if is_of_paxos {
+    let has = |sort| countermodel.structure.sizes().contains_key(&sort);
+    let [one, two] = if has(BALLOT) {
         [(NODE, "acceptor"), (BALLOT, "ballot")]
+    } else if has(NODE) {
+        [(NODE, "acceptor"), (INSTANCE, "instance")]
     } else {
         [(EPOCH, "epoch"), (INSTANCE, "instance")]
     };
@@ -84,7 +88,7 @@ pub(super) fn rows(progress: bool) -> Result<Vec<Row>, ProveError> {
 }
 
 /// Makes one change to the specification after another, and checks that at least one proof obligation fails after each
-/// change. The command also checks that each action is possible.
+/// change. The command also checks that each action is possible, and that the hypotheses about runs have a model.
 pub(super) fn sensitivity(as_json: bool) -> Result<Verdict, ProveError> {
     let changes: Vec<Changed> = rows(!as_json)?.iter().map(Changed::new).collect();
     let actions = in_parallel(&super::actions(&specifications()), |(specification, action)| {
@@ -92,8 +96,10 @@ pub(super) fn sensitivity(as_json: bool) -> Result<Verdict, ProveError> {
         Happens { action: action.name, example: example.as_ref().map(size) }
     });
     let happen = actions.iter().all(|action| action.example.is_some());
-    let holds = happen && changes.iter().all(Changed::is_noticed);
-    let all = Json { actions, changes, holds };
+    let model_of = |it: &Specification| it.no_run()?.countermodel(it.small);
+    let model = specifications().iter().find_map(model_of).as_ref().map(size);
+    let holds = happen && model.is_some() && changes.iter().all(Changed::is_noticed);
+    let all = Json { actions, model, changes, holds };
     if as_json {
         json(&all)
     } else {
@@ -132,21 +138,25 @@ fn show(all: &Json) {
     let parts = all.changes.len() - faults;
     let (needed, found) = (needed.len(), found.len());
     say(format_args!(
-        "\n{needed} of {parts} axioms, conjuncts and guards are needed; {found} of {faults} faults \
-         are found."
+        "\n{needed} of {parts} axioms, conjuncts, guards and hypotheses are needed; {found} of \
+         {faults} faults are found."
     ));
+    match &all.model {
+        Some(size) => say(format_args!("The hypotheses hold together among {size}.")),
+        None => say("THE HYPOTHESES HAVE NO SMALL MODEL."),
+    }
 }
 
 pub(super) fn find_fault(name: &str) -> Result<Without, ProveError> {
-    let fault = FAULTS.iter().find(|fault| fault.name == name);
-    let known = || FAULTS.iter().map(|fault| fault.name);
+    let fault = faults().find(|fault| fault.name == name);
+    let known = || faults().map(|fault| fault.name);
     fault.map(|fault| Without::Fault(fault.name)).ok_or_else(|| match mutant(name) {
         Some(_) => ProveError::Mutant(name.to_owned()),
         None => ProveError::NoFault(unknown("fault", name, known())),
     })
 }
 
-/// Finds the axioms, conjuncts and guards with this name. The name of a guard may be preceded by the name of its
+/// Finds the axioms, conjuncts, guards and hypotheses with this name. The name of a guard may be preceded by the name of its
 /// action.
 pub(super) fn find_parts(name: &str) -> Result<Vec<Without>, ProveError> {
     let parts = changes().into_iter().filter(|part| !matches!(part, Without::Fault(_)));
@@ -157,35 +167,40 @@ pub(super) fn find_parts(name: &str) -> Result<Vec<Without>, ProveError> {
     if found.is_empty() {
         let known: Vec<String> = others.iter().map(|part| kind_and_name(*part).1).collect();
         let known = known.iter().map(String::as_str);
-        return Err(ProveError::NoPart(unknown("axiom, conjunct or guard", name, known)));
+        return Err(ProveError::NoPart(unknown(
+            "axiom, conjunct, guard or hypothesis",
+            name,
+            known,
+        )));
     }
     Ok(found)
 }
 
 fn words(without: Without) -> &'static str {
     let whole = without.whole();
-    let of = |all: &[Named], name| all.iter().find(|part| part.name == name).map(|part| part.words);
     let words = match without {
-        Without::Axiom(name) => of(&whole.axioms, name),
-        Without::Conjunct(name) => of(&whole.invariant, name),
+        Without::Axiom(name) | Without::Conjunct(name) | Without::Hypothesis(name) => {
+            let mut parts = whole.given().chain(whole.limit.formulas());
+            parts.find(|part| part.name == name).map(|part| part.words)
+        }
         Without::Guard(action, name) => whole.action(action).and_then(|action| {
-            let guards: Vec<Named> = action.guards.iter().map(|g| g.named.clone()).collect();
-            of(&guards, name)
+            action.guards.iter().find(|it| it.named.name == name).map(|it| it.named.words)
         }),
-        Without::Fault(name) => FAULTS.iter().find(|fault| fault.name == name).map(|f| f.words),
+        Without::Fault(_) => without.fault().map(|fault| fault.words),
     };
     words.unwrap_or_default()
 }
 
 fn is_drawn(without: &Without) -> bool {
-    without.whole().small.iter().any(|(sort, _)| *sort == NODE)
+    without.whole().title == paxos().title
 }
 
 pub(in crate::model::commands) fn countermodels(name: &str) -> Result<Vec<Story>, ProveError> {
     let changes = find_fault(name).map(|fault| vec![fault]).or_else(|_| find_parts(name))?;
     if !changes.iter().all(is_drawn) {
+        let option = if find_fault(name).is_ok() { "fault" } else { "without" };
         return Err(ProveError::NoPart(format!(
-            "the explorer does not draw epochs: see synod prove --without {}",
+            "the explorer draws only the proof of agreement: see synod prove --{option} {}",
             for_shell(name)
         )));
     }

@@ -16,12 +16,13 @@ use crate::cli::output::{Verdict, fail, json, say, table};
 use crate::cli::table::paragraph;
 use crate::proof::countermodel::Explanation;
 use crate::proof::ground::{Outcome, Problem, ProofError, prove};
+use crate::proof::limit::{Basis, Limit};
 use crate::proof::obligation::Obligation;
 use crate::proof::sensitivity::Without;
 use crate::proof::spec::{Action, Effect, Named, Specification, specifications};
 pub(super) use changed::countermodels;
 
-/// Prove that a chosen value stays chosen, for any number of acceptors, quorums, ballots, instances and values.
+/// Prove agreement, linearizable reads and progress, for any number of acceptors, quorums, ballots, instances and values.
 #[derive(Debug, Parser)]
 #[command(after_help = "Examples:
   synod prove                             every obligation, with nothing installed
@@ -30,7 +31,7 @@ pub(super) use changed::countermodels;
   synod prove --examples                  each action, in a small state in which it can happen
   synod prove --sensitivity               nothing can be left out, and faults are found
   synod prove --fault stale-accept        how it fails with a fault
-  synod prove --without 'quorums meet'    how it fails without an axiom, a conjunct or a guard
+  synod prove --without 'quorums meet'    how it fails without a part of the specification
   synod prove --smt2 obligations          files for solvers, in a folder
   synod prove --solver z3 --solver cvc5   what solvers that are installed say of them
 
@@ -48,13 +49,13 @@ pub(crate) struct Args {
     #[arg(long, group = "what", conflicts_with = "json")]
     examples: bool,
     /// Make one change to the specification after another, and show which proof obligations fail. Each change removes
-    /// an axiom, conjunct or guard, or adds a fault.
+    /// an axiom, conjunct, guard or hypothesis, or adds a fault.
     #[arg(long, group = "what")]
     sensitivity: bool,
     /// Show how the proof fails with this fault.
     #[arg(long, group = "what", value_name = "NAME")]
     fault: Option<String>,
-    /// Show how the proof fails without this axiom, conjunct or guard.
+    /// Show how the proof fails without this axiom, conjunct, guard or hypothesis.
     #[arg(long, group = "what", value_name = "NAME")]
     without: Option<String>,
     /// Write all queries to this folder, as files in the SMT-LIB 2 format.
@@ -75,10 +76,12 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> Verdict {
     let ended = match args {
         Args { spec: true, .. } => {
-            let [paxos, chain] = specifications();
+            let [paxos, others @ ..] = specifications();
             print_specification(&paxos);
-            say("\nTHE CHAIN OF EPOCHS\n");
-            print_specification(&chain);
+            for specification in &others {
+                say(format_args!("\n{}\n", specification.title.to_uppercase()));
+                print_specification(specification);
+            }
             Ok(Verdict::Holds)
         }
         Args { examples: true, .. } => Ok(print_examples()),
@@ -106,6 +109,7 @@ fn kind_and_name(without: Without) -> (&'static str, String) {
     match without {
         Without::Axiom(name) => ("axiom", name.to_owned()),
         Without::Conjunct(name) => ("conjunct", name.to_owned()),
+        Without::Hypothesis(name) => ("hypothesis", name.to_owned()),
         Without::Guard(action, name) => ("guard", format!("{action}: {name}")),
         Without::Fault(name) => ("fault", name.to_owned()),
     }
@@ -163,6 +167,8 @@ struct Json<'a> {
 
 #[derive(Serialize)]
 struct Shown {
+    /// The title of the specification.
+    proof: &'static str,
     moment: String,
     holds: &'static str,
     /// The number of clause instances in the contradiction; `None` if the obligation was not proved.
@@ -174,7 +180,7 @@ struct Shown {
 }
 
 impl Shown {
-    fn new(obligation: &Obligation) -> Result<Self, ProveError> {
+    fn new(title: &'static str, obligation: &Obligation) -> Result<Self, ProveError> {
         let start = Instant::now();
         let proof = match prove(&Problem::new(obligation))? {
             Outcome::Proved(proof) => Some(proof),
@@ -182,6 +188,7 @@ impl Shown {
         };
         let learned = proof.as_ref().map(|proof| proof.learned.len());
         Ok(Shown {
+            proof: title,
             moment: obligation.moment.to_string(),
             holds: obligation.holds,
             instances: proof.as_ref().map(|proof| proof.instances.len()),
@@ -193,10 +200,14 @@ impl Shown {
 }
 
 fn prove_all(each: bool, as_json: bool) -> Result<Verdict, ProveError> {
-    let obligations = specifications().map(|it| it.obligations()).concat();
     let start = Instant::now();
-    let shown: Result<Vec<Shown>, ProveError> = obligations.iter().map(Shown::new).collect();
-    let (shown, elapsed) = (shown?, start.elapsed());
+    let mut shown = Vec::new();
+    for specification in specifications() {
+        for obligation in specification.obligations() {
+            shown.push(Shown::new(specification.title, &obligation)?);
+        }
+    }
+    let elapsed = start.elapsed();
     let holds = shown.iter().all(|shown| shown.instances.is_some());
     if as_json {
         let instances = shown.iter().filter_map(|shown| shown.instances).sum();
@@ -206,7 +217,7 @@ fn prove_all(each: bool, as_json: bool) -> Result<Verdict, ProveError> {
     if each {
         show_each(&shown)
     } else {
-        show_moments(&shown)
+        show_proofs(&shown)
     }
     conclude(&shown, elapsed);
     Ok(holds.into())
@@ -229,20 +240,20 @@ fn show_each(shown: &[Shown]) {
     say(&rows);
 }
 
-fn show_moments(shown: &[Shown]) {
-    let headings = ["when", "obligations", "instances", "most", "learned", "ms", "verdict"];
+fn show_proofs(shown: &[Shown]) {
+    let headings = ["proof", "obligations", "instances", "most", "learned", "ms", "verdict"];
     let mut rows = table(headings, &[1, 2, 3, 4, 5]);
-    for of_moment in shown.chunk_by(|one, two| one.moment == two.moment) {
-        let Some(first) = of_moment.first() else { continue };
-        let instances = of_moment.iter().filter_map(|one| one.instances);
-        let missing = of_moment.iter().filter(|one| one.instances.is_none()).count();
+    for of_proof in shown.chunk_by(|one, two| one.proof == two.proof) {
+        let Some(first) = of_proof.first() else { continue };
+        let instances = of_proof.iter().filter_map(|one| one.instances);
+        let missing = of_proof.iter().filter(|one| one.instances.is_none()).count();
         rows.add_row([
-            first.moment.clone(),
-            of_moment.len().to_string(),
+            first.proof.to_owned(),
+            of_proof.len().to_string(),
             instances.clone().sum::<usize>().to_string(),
             instances.max().unwrap_or(0).to_string(),
-            of_moment.iter().filter_map(|one| one.learned).sum::<usize>().to_string(),
-            format!("{:.1}", of_moment.iter().map(|one| one.milliseconds).sum::<f64>()),
+            of_proof.iter().filter_map(|one| one.learned).sum::<usize>().to_string(),
+            format!("{:.1}", of_proof.iter().map(|one| one.milliseconds).sum::<f64>()),
             if missing == 0 { "proved".to_owned() } else { format!("{missing} NOT PROVED") },
         ]);
     }
@@ -263,35 +274,67 @@ fn conclude(shown: &[Shown], elapsed: Duration) {
         "for any number of acceptors, quorums, ballots, instances and values, whatever is lost, repeated, \
          delayed or reordered:",
     ));
+    let all = specifications();
+    show_results(all.iter().flat_map(|it| &it.safety));
+    say(paragraph(
+        "If one ballot stays the highest, its leader stays candidate or primary, a quorum stays up, and \
+         what is sent again and again arrives:",
+    ));
+    let lemmas = all.iter().flat_map(|it| &it.limit.lemmas);
+    show_results(lemmas.filter(|lemma| lemma.is_theorem).map(|lemma| &lemma.named));
+    say(paragraph(
+        "All this is proved of the specification, which synod prove --spec prints. For agreement, synod \
+         check --refinement shows that the code takes only its steps, crashes included, within bounds.",
+    ));
+}
+
+fn show_results<'a>(results: impl Iterator<Item = &'a Named>) {
     let mut rows = table(["", ""], &[]);
-    for part in specifications().iter().flat_map(|it| &it.safety) {
-        rows.add_row([format!("  {}", part.name), part.words.to_string()]);
+    for result in results {
+        rows.add_row([format!("  {}", result.name), result.words.to_owned()]);
     }
     say(rows);
-    say(paragraph(
-        "if every step is one of the actions that synod prove --spec prints. That those of the code are, \
-         crashes included, is what synod check --refinement shows, within bounds.",
-    ));
 }
 
 /// The maximum length of a line, in characters.
 const WIDTH: usize = 80;
 
 fn print_specification(specification: &Specification) {
+    if let Some(base) = &specification.base {
+        say(format_args!("All axioms, actions and conjuncts of {} count here too.", base.title));
+    }
     say("A state is what was said so far, as relations. At first none of them holds of anything.");
     specification.state.iter().for_each(|relation| say(format_args!("    {relation}")));
     say("\nThese never change.");
     specification.fixed.iter().for_each(|relation| say(format_args!("    {relation}")));
-    say("\nWHAT IS ASSUMED");
-    specification.axioms.iter().for_each(part);
-    say("\nWHAT IS ALSO TRUE, though no proof uses it");
-    specification.also.iter().for_each(part);
-    say("\nWHAT MAY HAPPEN, at any time, in any order");
-    specification.actions.iter().for_each(action);
-    say("\nWHAT ALWAYS HOLDS");
-    specification.invariant.iter().for_each(part);
-    say("\nWHAT FOLLOWS");
-    specification.safety.iter().for_each(part);
+    section("WHAT IS ASSUMED", &specification.axioms, part);
+    section("WHAT IS ALSO TRUE, though no proof uses it", &specification.also, part);
+    section("WHAT MAY HAPPEN, at any time, in any order", &specification.actions, action);
+    section("WHAT ALWAYS HOLDS", &specification.invariant, part);
+    section("WHAT FOLLOWS", &specification.safety, part);
+    let Limit { relations, hypotheses, lemmas, .. } = &specification.limit;
+    section("THESE DESCRIBE A WHOLE RUN", relations, |relation| line(relation, 4));
+    for (basis, heading) in [
+        (Basis::Assumed, "WHAT IS ASSUMED OF THE RUN"),
+        (Basis::Counting, "WHAT IS FINITE"),
+        (Basis::Code, "WHAT TIMERS AND HANDLERS DO"),
+    ] {
+        section(heading, hypotheses.iter().filter(|it| it.basis == basis), |it| part(&it.named));
+    }
+    section("WHAT HOLDS IN THE END", lemmas, |lemma| {
+        part(&lemma.named);
+        wrapped(&format!("by: {}", lemma.uses.join("; ")), 4);
+    });
+}
+
+/// Prints nothing if there are no items.
+fn section<T>(heading: &str, items: impl IntoIterator<Item = T>, print: impl Fn(T)) {
+    for (place, item) in items.into_iter().enumerate() {
+        if place == 0 {
+            say(format_args!("\n{heading}"));
+        }
+        print(item);
+    }
 }
 
 fn actions(all: &[Specification]) -> Vec<(&Specification, &Action)> {

@@ -9,13 +9,15 @@ use std::sync::LazyLock;
 
 use crate::proof::countermodel::Explanation;
 use crate::proof::ground::{Outcome, Problem, Proof, ProofError, prove};
+use crate::proof::limit::carries_over;
 use crate::proof::logic::{
     Formula, Relation, Sort, Structure, Valuation, Var, equal, exists, forall,
 };
 use crate::proof::obligation::{Moment, Obligation};
+use crate::proof::progress::progress;
 use crate::proof::sensitivity::{Row, Without, sensitivity};
 use crate::proof::spec::SMALL;
-use crate::proof::spec::faults::FAULTS;
+use crate::proof::spec::faults::faults;
 use crate::proof::spec::vocabulary::*;
 use crate::proof::spec::{Action, Change, Effect, paxos, specifications};
 
@@ -128,18 +130,72 @@ fn nothing_can_be_left_out_and_every_fault_is_found() {
         };
         assert!(first.is_refuted_by(countermodel));
         let explanation = Explanation::new(specification, first, countermodel).to_string();
-        assert!(
-            explanation.contains("and yet") && explanation.contains("wrong for"),
-            "{explanation}"
-        );
+        assert!(explanation.contains("and yet"), "{explanation}");
+        assert_eq!(explanation.contains("wrong for"), first.holds != "the leader is elected");
     }
-    let both = specifications();
-    let named: usize = both.iter().map(|it| it.axioms.len() + it.invariant.len()).sum();
+    let all = specifications();
+    let named: usize =
+        all.iter().map(|it| it.axioms.len() + it.invariant.len() + it.limit.hypotheses.len()).sum();
     let guards: usize =
-        both.iter().flat_map(|it| &it.actions).map(|action| action.guards.len()).sum();
-    let parts = named + guards + FAULTS.len();
-    assert_eq!(CHANGED.len(), parts);
-    assert!(FAULTS.len() >= 10);
+        all.iter().flat_map(|it| &it.actions).map(|action| action.guards.len()).sum();
+    assert_eq!(CHANGED.len(), named + guards + faults().count());
+}
+
+/// That a lemma fails would not be enough: another argument might do without it.
+#[test]
+fn without_any_hypothesis_a_theorem_of_progress_is_false() {
+    for hypothesis in progress().limit.hypotheses {
+        let mut less = Without::Hypothesis(hypothesis.named.name).specification();
+        let theorems = less.limit.lemmas.drain(..).filter(|lemma| lemma.is_theorem);
+        less.limit.example = Some(!Formula::And(theorems.map(|it| it.named.formula).collect()));
+        let run = less.no_run().unwrap().countermodel(less.small);
+        assert!(run.is_some(), "{}", hypothesis.named.name);
+    }
+}
+
+#[test]
+fn the_hypotheses_have_a_model_and_contradictory_ones_have_none() {
+    let mut progress = progress();
+    assert!(progress.no_run().unwrap().countermodel(progress.small).is_some());
+    let mut denial = progress.limit.hypotheses[0].clone();
+    denial.named.formula = !progress.limit.lemmas[0].named.formula.clone();
+    progress.limit.hypotheses.push(denial);
+    progress.limit.lemmas.clear();
+    assert_eq!(progress.no_run().unwrap().countermodel(progress.small), None);
+}
+
+/// The lemmas use the invariant as if the limit were a state.
+#[test]
+fn the_invariant_of_progress_holds_in_the_limit() {
+    for part in progress().invariant {
+        assert!(carries_over(&part.formula), "{}", part.name);
+    }
+    let is_unlearned = || forall([V], !LEARNED.of([I, V]));
+    assert!(!carries_over(&exists([I], is_unlearned())));
+    assert!(!carries_over(&forall([I], !is_unlearned()).implies(SUBMITTED.of([NOOP]))));
+    assert!(!carries_over(&exists([I], forall([V], LEARNED.of([I, V])))));
+}
+
+#[test]
+fn a_lemma_uses_only_what_stands_before_it() {
+    let progress = progress();
+    let obligations = progress.obligations();
+    for lemma in &progress.limit.lemmas {
+        let obligation = obligations.iter().find(|it| it.holds == lemma.named.name).unwrap();
+        assert_eq!(obligation.hypotheses.len(), lemma.uses.len(), "{obligation}");
+    }
+}
+
+/// Only then does the invariant of the base still hold.
+#[test]
+fn no_action_changes_the_relations_of_a_base() {
+    for specification in specifications() {
+        let Some(base) = &specification.base else { continue };
+        for change in specification.actions.iter().flat_map(|action| &action.changes) {
+            assert!(!base.state.contains(&change.relation), "{}", change.relation);
+            assert!(specification.state.contains(&change.relation), "{}", change.relation);
+        }
+    }
 }
 
 #[test]
@@ -160,7 +216,7 @@ fn a_fault_reads_as_a_story() {
 /// Actions add facts, but never remove any.
 #[test]
 fn relations_only_grow() {
-    for action in &paxos().actions {
+    for action in specifications().iter().flat_map(|it| &it.actions) {
         assert!(action.changes.iter().all(|change| change.effect == Effect::Adds));
     }
 }
@@ -168,7 +224,7 @@ fn relations_only_grow() {
 /// An unbound variable could be confused with a parameter of the same name, and then anything could be proved.
 #[test]
 fn an_ill_formed_specification_is_refused() {
-    assert_eq!(paxos().ill_formed(), None);
+    assert!(specifications().iter().all(|it| it.ill_formed().is_none()));
     let mut open = paxos();
     open.invariant[2].formula = VOTED.of([N, B, I, W]).implies(equal(W, V));
     assert_eq!(open.ill_formed().unwrap(), "nothing binds b in 'votes are for proposals'");
@@ -180,7 +236,7 @@ fn an_ill_formed_specification_is_refused() {
     other.axioms[0].formula = forall([B, I], VOTED.of([B, B, I, NOOP]));
     let wrong = "'ballots are in a row' relates things of other sorts";
     assert_eq!(other.ill_formed().unwrap(), wrong);
-    for fault in &FAULTS {
+    for fault in faults() {
         assert_eq!(fault.specification().ill_formed(), None, "{}", fault.name);
     }
 }
@@ -281,11 +337,15 @@ fn every_guard_names_lines_of_the_code_that_are_there() {
 
 #[test]
 fn names_are_used_once() {
-    let paxos = paxos();
-    let parts = paxos.axioms.iter().chain(&paxos.invariant).chain(&paxos.safety);
-    let names: Vec<&str> = parts.map(|part| part.name).collect();
+    let all = specifications();
+    let mut names: Vec<&str> = faults().map(|fault| fault.name).collect();
+    for it in &all {
+        let parts = it.axioms.iter().chain(&it.invariant).chain(&it.safety);
+        names.extend(parts.chain(it.limit.formulas()).map(|part| part.name));
+        names.extend(it.actions.iter().map(|action| action.name));
+    }
     assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
-    for action in &paxos.actions {
+    for action in all.iter().flat_map(|it| &it.actions) {
         let names: BTreeSet<_> = action.guards.iter().map(|guard| guard.named.name).collect();
         assert_eq!(names.len(), action.guards.len());
     }
