@@ -205,19 +205,23 @@ fn find_start_after_removal(exchanges: &[Exchange]) -> Option<String> {
         .filter_map(|exchange| {
             let (command, reply) = decoded(exchange)?;
             let reply = reply.filter(|reply| reply.error != OLD_RULES)?;
-            Some((exchange.asked, command.plan?, reply.code == OK))
+            Some((exchange, command.plan?, reply.code == OK))
         })
         .collect();
-    steps.sort_by_key(|(asked, ..)| *asked);
-    // An addition without an answer may be applied at any time, so only those with one are followed.
-    let mut is_removed = BTreeMap::new();
-    for (_, Plan { name, stage, .. }, is_done) in steps {
-        match (stage, is_removed.get(&name), is_done) {
-            (ADDED, _, true) | (WITHDRAWN, Some(_), true) => {
-                is_removed.insert(name, stage == WITHDRAWN);
+    steps.sort_by_key(|(exchange, ..)| exchange.asked);
+    // Requests that are open together may be applied in any order, and one without an answer at any time. So a step
+    // counts only if the one before it was answered first.
+    let mut last_steps = BTreeMap::new();
+    for (exchange, Plan { name, stage, .. }, is_done) in steps {
+        let known = last_steps.get(&name).filter(|(_, answered)| *answered <= exchange.asked);
+        match (known.map(|(stage, _)| *stage), stage, is_done) {
+            (_, ADDED, true) | (Some(ADDED), WITHDRAWN, true) => {
+                last_steps.insert(name, (stage, exchange.answered));
             }
-            (STARTED, Some(true), true) => return Some(format!("{name} starts after its removal")),
-            (STARTED, Some(true), false) => _ = KEPT_OUT.fetch_add(1, Relaxed),
+            (Some(WITHDRAWN), STARTED, true) => {
+                return Some(format!("{name} starts after its removal"));
+            }
+            (Some(WITHDRAWN), STARTED, false) => _ = KEPT_OUT.fetch_add(1, Relaxed),
             _ => {}
         }
     }
