@@ -145,7 +145,9 @@ fn rewrite_authority(fields: &mut [u8]) -> Option<()> {
             // No value of this length is valid, so the field gets another name of ten letters. This works for Go's
             // clients, which send it as the last of the pseudo-headers.
             fields[start] = 0x40 | USER_AGENT;
-        } else if is_coded {
+            continue;
+        }
+        if is_coded {
             overwrite_coded(value);
         } else {
             value.fill(b'a');

@@ -163,7 +163,7 @@ async fn only_the_value_of_the_authority_is_overwritten() {
     let fields =
         |field: &[u8]| [&[0x83, 0x86, 0x44, 3, 0x41, 1, b'#'], field, b"\x7a\x01#"].concat();
     let long = |letter| [&b"\x41\x7f\xad\x01"[..], &[letter; 300]].concat();
-    let cases: [(&[u8], &[u8]); 7] = [
+    let cases: [(&[u8], &[u8]); 8] = [
         (b"\x41\x02#i", b"\x41\x02aa"),
         (b"\x11\x02#i", b"\x11\x02aa"),
         (b"\x40\x0a:authority\x03,%:", b"\x40\x0a:authority\x03aaa"),
@@ -178,6 +178,7 @@ async fn only_the_value_of_the_authority_is_overwritten() {
         ),
         (b"\x41\x00", b"\x7a\x00"),
         (&long(b','), &long(b'a')),
+        (b"\x41\x00\x41\x01#", b"\x7a\x00\x41\x01a"),
     ];
     for (sent, read) in cases {
         for part in [1, 7, 1000] {
