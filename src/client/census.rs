@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
@@ -33,8 +34,8 @@ const FRESH: Duration = Duration::from_secs(2);
 struct Answer {
     gossip: GossipMessage,
     at: Instant,
-    /// A random number that the sender has drawn at its start.
-    incarnation: u32,
+    /// A random number that the sender has drawn at its start. 0.1.3 sends none.
+    incarnation: Option<NonZeroU32>,
 }
 
 /// The last answers from one address. The two roles of a member may share it.
@@ -189,7 +190,8 @@ impl Census {
             return Ok(());
         }
         if let Ok(gossip) = opened.message() {
-            self.on_answer(Answer { gossip, at: now, incarnation: opened.header.incarnation });
+            let incarnation = NonZeroU32::new(opened.header.incarnation);
+            self.on_answer(Answer { gossip, at: now, incarnation });
         }
         if self.confirmation.hear(&opened) {
             self.follow_up().map_err(io::Error::other)?;
@@ -220,12 +222,15 @@ impl Census {
         Some(&self.recent(address, kind)?.gossip)
     }
 
-    /// True if a process answers for this role at its known address, and another one at this address. One process may have
+    /// True if this role answers at its known address, and another process may answer at this one. One process may have
     /// both, as when one address is the host name of the other.
     pub(super) fn runs_twice(&self, role: &MemberRole, address: &Address) -> bool {
-        let incarnation = |at: &Address| Some(self.recent(at, RoleKind::of(role))?.incarnation);
-        let known = self.config.address(role);
-        self.of(role).is_some() && known.as_ref().and_then(incarnation) != incarnation(address)
+        let incarnation = |at: &Address| self.recent(at, RoleKind::of(role))?.incarnation;
+        let Some(known) = self.config.address(role).filter(|known| known != address) else {
+            return false;
+        };
+        let is_one_process = incarnation(&known).is_some_and(|it| Some(it) == incarnation(address));
+        self.of(role).is_some() && !is_one_process
     }
 
     /// The recent answer from the address of a role, whichever role of the same kind has given it.

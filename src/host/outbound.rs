@@ -137,7 +137,8 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
             };
             let addressed = self.header(to, framing, view);
             // Gossip names no receiver in its header, because the sender may not know the receiver's id.
-            let unaddressed = view.me.header(Party::Client, 0);
+            let unaddressed =
+                Header { incarnation: framing.incarnation, ..view.me.header(Party::Client, 0) };
             let any = Socket::Any(framing.underway.ticket(to));
             let (frame, socket) = match &parcel {
                 Parcel::StatusRequest(request) => (encode_one(addressed, request), any),
