@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::logic::{Formula, Relation, Sort, Var};
+use super::logic::{Element, Formula, Relation, Sort, Var, equal, forall};
 use super::obligation::Obligation;
 use super::sensitivity::Row;
 use super::spec::Specification;
@@ -63,10 +63,19 @@ impl Query {
     /// Creates the query for the first proof obligation that fails after this change to the specification. Returns
     /// `None` if all obligations still hold.
     pub fn of_row(row: &Row) -> Option<Self> {
-        let first = row.fails.first()?;
-        let query = Query::new(format!("{}, {first}", row.without), Answer::Sat, first);
+        let mut first = row.fails.first()?.clone();
+        // Without a bound, z3 overlooks some small models. A model within the bound is also one without it.
+        let sizes = row.countermodel.iter().flat_map(|(_, found)| found.structure.sizes());
+        first.also.extend(sizes.map(|(sort, size)| has_at_most(*sort, *size)));
+        let query = Query::new(format!("{}, {first}", row.without), Answer::Sat, &first);
         Some(Query { name: slug(&row.without.to_string()), ..query })
     }
+}
+
+fn has_at_most(sort: Sort, size: Element) -> Formula {
+    let any = Var::new("any", sort);
+    let elements = (1..=size).map(|index| Var { name: "element", sort, index: index.into() });
+    forall([any], Formula::Or(elements.map(|element| equal(any, element)).collect()))
 }
 
 impl Specification {
@@ -117,7 +126,8 @@ fn text(obligation: &Obligation, about: &str, expected: Answer) -> String {
     for (name, formula) in &obligation.hypotheses {
         assert(format!("known: {name}"), formula);
     }
-    also.iter().for_each(|formula| assert("also true, though no proof uses it".into(), formula));
+    also.iter()
+        .for_each(|formula| assert("asked of the model, though no proof uses it".into(), formula));
     assert(format!("the goal is false: {}", obligation.holds), &negated);
     text + "\n(check-sat)\n"
 }
