@@ -350,8 +350,9 @@ impl Leader {
         state.snapshots.bytes = 0;
         state.snapshots.save(snapshot, step);
         if state.is_closed() {
-            state.serve_local_reads(step);
-            return (step.rules.void)(&mut state.learner, until);
+            // Void decrees must go first, or a read would take them for a part of the log that it shows.
+            (step.rules.void)(&mut state.learner, until);
+            return state.serve_local_reads(step);
         }
         self.advance(state, until, step);
         self.continue_campaign(state, step);

@@ -6,5 +6,6 @@ mod bench;
 mod conversations;
 mod laws;
 mod panics;
+mod reads;
 mod room;
 mod senders;
