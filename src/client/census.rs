@@ -479,3 +479,36 @@ impl ClusterConfig {
             .map_or_else(|_| self.clone(), |census| census.list().config)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::common::three_members;
+
+    /// Lets the first role answer at its own address and at another, with these incarnations.
+    fn runs_twice(incarnations: [u32; 2]) -> bool {
+        let config = three_members("census");
+        let mut census = Census::new(&config, Net::new(&config).unwrap()).unwrap();
+        let role = census.membership.active().next().unwrap().clone();
+        let other: Address = "127.0.0.1:1".parse().unwrap();
+        census.include(vec![other.clone()]);
+        for (address, incarnation) in
+            [config.address(&role).unwrap(), other.clone()].into_iter().zip(incarnations)
+        {
+            let gossip = GossipMessage { role: role.name(), disk: role.disk, ..Default::default() };
+            let answer =
+                Answer { gossip, at: census.now(), incarnation: NonZeroU32::new(incarnation) };
+            census.answers.iter_mut().find(|(at, _)| *at == address).unwrap().1.set(answer);
+        }
+        census.runs_twice(&role, &other)
+    }
+
+    /// 0.1.3 sends 0.
+    #[test]
+    fn two_addresses_belong_to_one_process_only_if_it_names_one_incarnation() {
+        assert!(!runs_twice([7, 7]));
+        for incarnations in [[7, 8], [0, 7], [7, 0], [0, 0]] {
+            assert!(runs_twice(incarnations), "{incarnations:?}");
+        }
+    }
+}

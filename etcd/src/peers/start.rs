@@ -249,12 +249,20 @@ impl Start<'_> {
             }
         }
         Member::create(&config, folder.path(), &name)?;
-        folder.save_config(&config)?;
-        Ok(folder.save(&Saved {
-            name,
-            own_urls: texts(&self.own_urls),
-            urls_of_others: texts(&others),
-        })?)
+        self.save(folder, &config, name, &others)
+    }
+
+    /// Writes what the later starts of a new member need.
+    fn save(
+        &self,
+        folder: &Folder,
+        config: &ClusterConfig,
+        name: String,
+        others: &[Url],
+    ) -> Result<(), Error> {
+        folder.save_config(config)?;
+        let saved = Saved { name, own_urls: texts(&self.own_urls), urls_of_others: texts(others) };
+        Ok(folder.save(&saved)?)
     }
 
     fn join(&self, folder: &Folder, runtime: &Runtime) -> Result<(), Error> {
@@ -269,12 +277,7 @@ impl Start<'_> {
         // This checks the name, which becomes a part of paths.
         let config = config.with_member(self.own_config(&name)?).map_err(|why| why.what)?;
         Member::join(&config, folder.path(), &name)?;
-        folder.save_config(&config)?;
-        Ok(folder.save(&Saved {
-            name,
-            own_urls: texts(&self.own_urls),
-            urls_of_others: texts(&others),
-        })?)
+        self.save(folder, &config, name, &others)
     }
 
     fn ask_to_join(&self, others: &[Url], runtime: &Runtime) -> Result<JoinResponse, Error> {

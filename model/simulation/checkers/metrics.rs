@@ -5,7 +5,6 @@ use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use super::ledger::Ledger;
-use crate::env::histogram::Histogram;
 use crate::host::telemetry::meter::Reading;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::endpoint::Place;
@@ -27,8 +26,7 @@ pub struct MetricsChecker {
 
 /// Returns the values of the [`COUNTERS`].
 fn counters(Reading { totals, tally, .. }: &Reading) -> [u64; 6] {
-    let count = |times: &Histogram| times.buckets().iter().map(|(_, count)| count).sum();
-    let (syncs, commits) = (count(&totals.syncs), count(&totals.commits));
+    let (syncs, commits) = (totals.syncs.count(), totals.commits.count());
     [totals.campaigns, totals.reads, syncs, commits, tally.beyond_share, tally.refused]
 }
 
