@@ -2,7 +2,7 @@
 //! first-order logic, and cover any number of acceptors, quorums, ballots, instances and values.
 //!
 //! The proof does not depend on the code that runs, but `model/paxos/refinement` checks that each step of the code is a
-//! step of the specification.
+//! step of the specification, and `model/paxos/progress` that the code does what the proof of progress assumes.
 //!
 //! | module | what it holds |
 //! | --- | --- |
@@ -36,7 +36,6 @@ pub mod logic;
 pub mod obligation;
 #[cfg(feature = "full")]
 pub mod progress;
-#[cfg(feature = "full")]
 pub mod reads;
 #[cfg(feature = "full")]
 pub mod sensitivity;

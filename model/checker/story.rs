@@ -20,6 +20,9 @@ pub struct Story {
     pub next: Vec<Choice>,
     /// The number of steps that were left out: the first impossible step of the link, and all steps after it.
     pub left: usize,
+    /// The first of the last steps, if these can repeat for ever without reaching a goal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cycle: Option<usize>,
 }
 
 #[derive(Debug, Serialize)]
@@ -123,6 +126,23 @@ impl Story {
         }
         let last = self.frames.last_mut().and_then(|frame| frame.verdicts.get_mut(place));
         last.into_iter().for_each(|verdict| *verdict = Verdict::Violated(words.clone()));
+    }
+
+    /// Marks a goal as missed, because the steps after the first `stem` can repeat for ever.
+    pub fn miss_for_ever(&mut self, property: &'static str, stem: usize) {
+        let first = stem + 1;
+        self.cycle = Some(first);
+        let words =
+            format!("it has not happened, and the steps from {first} on can repeat for ever");
+        self.violate(property, words);
+    }
+
+    /// Returns true if any state of the run has reached this goal.
+    pub fn has_ever_reached(&self, property: &str) -> bool {
+        let mut verdicts =
+            self.frames.iter().flat_map(|it| self.properties.iter().zip(&it.verdicts));
+        verdicts
+            .any(|(held, verdict)| held.name == property && matches!(verdict, Verdict::Reached(_)))
     }
 
     pub fn reached(&self) -> Vec<&'static str> {

@@ -36,6 +36,7 @@ use crate::text::{counted, unknown};
   synod check --compare-stock dueling     on stock Stateright and both back ends of the engine
   synod check --mutant stale-accept       the shortest counterexample of a fault
   synod check --refinement                hold every step to the specification that is proved
+  synod check --progress member           look for dead ends, and probe the hypotheses of progress
   synod check swarm everything            random walks through what is too large
 
 A check passes if it visited every reachable state, if there are as many as expected, and if every
@@ -64,6 +65,10 @@ pub(crate) struct Args {
     /// step that violates the specification.
     #[arg(long, conflicts_with_all = ["table", "compare_stock", "list"])]
     refinement: bool,
+    /// Check that the actors do what the proof of progress assumes, in each state, and that no state of a system with a
+    /// member's settings is a dead end. With --mutant, show a state in which that fails.
+    #[arg(long, conflicts_with_all = ["table", "compare_stock", "list", "refinement"])]
+    progress: bool,
     /// Check this system on stock Stateright and on both back ends of the engine, and compare the results. The exit
     /// code is 3 if one of them gives up.
     #[arg(long, conflicts_with_all = ["systems", "mutant", "list", "all"])]
@@ -150,7 +155,11 @@ impl Args {
     }
 
     fn held(&self) -> Held {
-        if self.refinement { Held::ToSpecification } else { Held::ToProperties }
+        match (self.refinement, self.progress) {
+            (true, _) => Held::ToSpecification,
+            (_, true) => Held::ToProgress,
+            _ => Held::ToProperties,
+        }
     }
 }
 
@@ -611,8 +620,9 @@ mod tests {
             let question = Question::Story { at: Place { run, ..start }, refinement: false };
             let Answer::Story(story) = answer(&question).unwrap() else { panic!() };
             let explored: Vec<_> = story.frames[1..].iter().map(|it| &it.event).collect();
+            let steps = trace.steps.iter().chain(&trace.cycle);
             let checked: Vec<_> =
-                trace.steps.iter().map(|it| it.event.trim_end_matches(" (once more)")).collect();
+                steps.map(|it| it.event.trim_end_matches(" (once more)")).collect();
             assert_eq!(checked, explored, "{}", fault.name);
         }
     }

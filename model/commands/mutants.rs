@@ -8,10 +8,11 @@ use super::check::Choice;
 use super::in_parallel;
 use crate::cli::output::{Bars, Exit, Verdict, fail_by, grouped, json, say, table, warn};
 use crate::model::paxos::backend::{Backend, Held};
-use crate::model::paxos::catch::{catch, catch_by_specification};
+use crate::model::paxos::catch::{catch, catch_by_progress, catch_by_specification};
 use crate::model::paxos::error::CheckError;
 use crate::model::paxos::hunt::Hunt;
 use crate::model::paxos::mutants::{Mutant, Strays, mutants};
+use crate::model::paxos::trace::{Trace, TraceStep};
 
 /// Add one fault after another to the protocol, and check that a property detects it.
 #[derive(Debug, Parser)]
@@ -23,8 +24,8 @@ pub(crate) struct Args {
     /// How to explore the states.
     #[arg(long, value_enum, default_value_t = Choice::Auto)]
     backend: Choice,
-    /// Check the mutants against the specification that `synod prove` proves. A mutant that endangers agreement must
-    /// take a step that the specification does not allow.
+    /// Check the mutants against the specification that `synod prove` proves. A mutant that endangers agreement or
+    /// reads must take a step that the specification does not allow.
     #[arg(long, conflicts_with = "backend")]
     refinement: bool,
     /// Print one line of JSON instead of a table.
@@ -53,8 +54,8 @@ struct Caught {
 
 pub(crate) fn run(args: &Args) -> Exit {
     let bars = Bars::new(!args.json);
-    let held =
-        |mutant: &&Mutant| !args.refinement || matches!(mutant.strays, Strays::Yes | Strays::No);
+    let strays = |mutant: &Mutant| matches!(mutant.strays, Strays::Yes | Strays::InReads);
+    let held = |mutant: &&Mutant| !args.refinement || strays(mutant) || mutant.strays == Strays::No;
     let mutants: Vec<&'static Mutant> = mutants().filter(held).collect();
     let hunts = in_parallel(&mutants, |mutant| {
         let bar = bars.add(mutant.name, None);
@@ -79,7 +80,7 @@ pub(crate) fn run(args: &Args) -> Exit {
                 states,
                 seconds,
                 caught: steps.is_some(),
-                expected: !args.refinement || mutant.strays == Strays::Yes,
+                expected: !args.refinement || strays(mutant),
             }
         })
     });
@@ -138,6 +139,7 @@ pub(super) fn show_counterexample(
     let hunt = match held {
         Held::ToProperties => catch(mutant, backend, &progress),
         Held::ToSpecification => catch_by_specification(mutant, &progress),
+        Held::ToProgress => catch_by_progress(mutant, &progress),
     };
     bar.finish_and_clear();
     let hunt = hunt.map_err(fail_by(Verdict::NotDone))?;
@@ -148,6 +150,10 @@ pub(super) fn show_counterexample(
         say(format_args!("{}: {}", mutant.system, hunt.system.bounds));
         say(format_args!("{} states visited\n", grouped(&hunt.states)));
         match (&hunt.trace, held) {
+            (Some(trace), Held::ToProgress) => say(trace),
+            (None, Held::ToProgress) => say(
+                "the actors do what the proof of progress assumes all the same: this fault lies elsewhere",
+            ),
             (Some(trace), _) => {
                 say(trace);
                 let refinement = if held == Held::ToSpecification { " --refinement" } else { "" };
@@ -177,6 +183,8 @@ struct JsonCounterexample<'a> {
     caught: bool,
     start: &'a [String],
     steps: Vec<JsonStep<'a>>,
+    /// The steps that can then repeat for ever.
+    cycle: Vec<JsonStep<'a>>,
     finding: Option<&'a str>,
 }
 
@@ -191,7 +199,10 @@ impl<'a> JsonCounterexample<'a> {
     fn new(mutant: &'a Mutant, hunt: &'a Hunt) -> Self {
         let Mutant { name, fault, system, .. } = mutant;
         let (property, trace) = (hunt.property.name, hunt.trace.as_ref());
-        let steps = trace.map_or(&[][..], |trace| &trace.steps).iter();
+        let steps = |of: fn(&Trace) -> &[TraceStep]| {
+            let all = trace.map_or(&[][..], of).iter();
+            all.map(|s| JsonStep { event: &s.event, saved: &s.saved, sent: &s.sent }).collect()
+        };
         JsonCounterexample {
             mutant: name,
             fault,
@@ -199,9 +210,8 @@ impl<'a> JsonCounterexample<'a> {
             property,
             caught: trace.is_some(),
             start: trace.map_or(&[], |trace| &trace.start),
-            steps: steps
-                .map(|s| JsonStep { event: &s.event, saved: &s.saved, sent: &s.sent })
-                .collect(),
+            steps: steps(|trace| &trace.steps),
+            cycle: steps(|trace| &trace.cycle),
             finding: trace.map(|trace| trace.finding.as_str()),
         }
     }

@@ -13,6 +13,7 @@ use super::output_file::NewFile;
 use crate::cli::output::{Bars, Exit, Verdict, fail_by, grouped, json, say, table};
 use crate::model::checker::engine::swarm::Walks;
 use crate::model::checker::engine::universe::DiskModel;
+use crate::model::paxos::progress;
 use crate::model::paxos::properties::Kind;
 use crate::model::paxos::system::System;
 use crate::model::paxos::systems::{LARGE, LARGEST, systems};
@@ -44,6 +45,9 @@ pub(crate) struct Args {
     /// The seed of all walks.
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// Look for dead ends, and probe the hypotheses of progress, in place of the system's properties.
+    #[arg(long)]
+    progress: bool,
     /// Take only part i of n. The number i counts from 0.
     #[arg(long, value_name = "i/n", value_parser = parse_part)]
     shard: Option<(u64, u64)>,
@@ -109,6 +113,9 @@ struct Seen {
     system: String,
     bounds: String,
     seed: u64,
+    /// True if the walks have judged the properties of progress.
+    #[serde(default)]
+    progress: bool,
     all_walks: u64,
     parts: BTreeSet<u64>,
     of_parts: u64,
@@ -152,6 +159,7 @@ impl Seen {
             system: system.name.to_owned(),
             bounds: system.bounds.to_string(),
             seed: args.seed,
+            progress: args.progress,
             all_walks: args.walks,
             parts: [part].into(),
             of_parts: parts,
@@ -170,7 +178,7 @@ impl Seen {
         let walks = |seen: &Seen| {
             (seen.system.clone(), seen.bounds.clone(), seen.seed, seen.all_walks, seen.of_parts)
         };
-        if walks(&self) != walks(&other) {
+        if walks(&self) != walks(&other) || self.progress != other.progress {
             return Err("they are not parts of the same walks".to_owned());
         }
         if let Some(part) = self.parts.intersection(&other.parts).next() {
@@ -232,7 +240,12 @@ pub(super) fn run(args: &Args) -> Exit {
         args.output.as_deref().map(NewFile::at).transpose().map_err(fail_by(Verdict::BadUse))?;
     let walks = Walks { seed: args.seed, walks: args.walks, steps: args.steps, part };
     let bar = Bars::new(!args.json).add(system.name, None);
-    let swarm = walk(system, &Paxos, DiskModel::Sound, walks, &|steps| bar.set_position(steps));
+    let properties: Vec<_> = match args.progress {
+        true => progress::properties_of(system).collect(),
+        false => system.properties().collect(),
+    };
+    let on_steps = |steps| bar.set_position(steps);
+    let swarm = walk(system, properties, &Paxos, DiskModel::Sound, walks, &on_steps);
     bar.finish_and_clear();
     let seen = Seen::new(system, args, part, &swarm.map_err(fail_by(Verdict::NotDone))?);
     let verdict = seen.end(args.json);

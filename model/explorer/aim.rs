@@ -30,7 +30,7 @@ impl Position {
             return Err(ExploreError::TooLarge(self.system.name));
         }
         self.search_from_here();
-        let of_kind = |kind: Kind| self.system.properties().filter(move |p| p.kind == kind);
+        let of_kind = |kind: Kind| self.properties().filter(move |p| p.kind == kind);
         let meant: Vec<_> = match aim {
             Aim::Wrong => of_kind(Kind::Always).collect(),
             Aim::Right => {
@@ -45,19 +45,20 @@ impl Position {
 
     fn search_for_stray(mut self) -> Result<Found, ExploreError> {
         let Strayed { property, run, states, .. } =
-            stray(&mut self.universe, &self.members, &|_| {})?;
+            stray(self.system, &mut self.universe, &self.members, &|_| {})?;
         let found = run.map(|run| (codes(&self.universe, &run), property));
         Ok(Found::new(&self.codes, found, &states.into()))
     }
 
     fn search_for(self, name: &str) -> Result<Found, ExploreError> {
-        let property = self.system.properties().find(|property| property.name == name);
+        let property = self.properties().find(|property| property.name == name);
         let property =
             property.ok_or_else(|| ExploreError::Unknown("property", name.to_owned()))?;
         let Position { system, universe, members, codes: before, .. } = self;
         let universe = (system, universe, &members);
-        let Sought { bridge, run, states, .. } =
+        let Sought { bridge, run, cycle, states, .. } =
             search_in(universe, property, Backend::Symbolic, &|_| {})?;
+        let run = run.map(|stem| stem.then(&cycle));
         let found =
             run.map(|run| (bridge.with_universe(|universe| codes(universe, &run)), property));
         Ok(Found::new(&before, found, &states))

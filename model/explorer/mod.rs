@@ -34,6 +34,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use self::position::Position;
+use super::checker::engine::liveness::cycle_start;
 use super::checker::story::Story;
 use super::paxos::error::CheckError;
 use super::paxos::mutants::{Mutant, SOUND, mutant, mutants};
@@ -73,9 +74,17 @@ pub enum ExploreError {
 
 impl Place {
     /// Creates the story of the run up to this place. For the last state of the run, the story also judges goals that
-    /// must stay reachable.
+    /// must stay reachable, and goals that a cycle at the end of the run misses for ever.
     fn story(&self, refinement: bool) -> Result<Story, ExploreError> {
-        let mut story = Story::of(&mut Position::of(self)?, refinement)?;
+        let mut position = Position::of(self)?;
+        let mut story = Story::of(&mut position, refinement)?;
+        for goal in self.system()?.properties().filter(|it| it.kind == Kind::Eventually) {
+            if !story.has_ever_reached(goal.name)
+                && let Some(stem) = cycle_start(&mut position.universe, &position.run)
+            {
+                story.miss_for_ever(goal.name, stem);
+            }
+        }
         let stay = self.system()?.properties().filter(|it| it.kind == Kind::AlwaysReachable);
         for property in stay {
             if !Position::of(self)?.reaches(property)? {

@@ -12,6 +12,7 @@ use crate::model::checker::engine::run::{LocalConfiguration, Run, RunStep, cut, 
 use crate::model::checker::engine::universe::{Event, Outcome, Stimulus, Universe};
 use crate::model::paxos::error::CheckError;
 use crate::model::paxos::mutants::Mutant;
+use crate::model::paxos::properties::{Property, property};
 use crate::model::paxos::system::System;
 use crate::paxos::{Members, Node};
 
@@ -87,6 +88,12 @@ impl Position {
         }
         position.universe.healthy().map_err(CheckError::from)?;
         Ok(position)
+    }
+
+    /// Returns the properties of the system, and that of the fault if it is one of progress.
+    pub fn properties(&self) -> impl Iterator<Item = &'static Property> + use<> {
+        let of_fault = property(self.fault.property).filter(|it| it.is_of_progress());
+        self.system.properties().chain(of_fault)
     }
 
     /// If this code stands for a crash during an actor's start, the function applies the crash and returns true. The

@@ -12,7 +12,7 @@ use crate::model::paxos::findings::chosen;
 use crate::model::paxos::mutants::Mutant;
 use crate::model::paxos::properties::{Kind, Property};
 use crate::model::paxos::property_observer::{PropertyObserver, RunJudge};
-use crate::model::paxos::refinement::{EXPLAINED, STATES, STEPS};
+use crate::model::paxos::refinement::{EXPLAINED, STATES, steps_of};
 use crate::model::paxos::system::Bounds;
 use crate::model::paxos::trace::{event_in_words, saved_since, step_in_words};
 use crate::paxos::Node;
@@ -22,10 +22,11 @@ type Actor = Node<&'static Mutant>;
 impl Story {
     pub(super) fn of(at: &mut Position, refinement: bool) -> Result<Self, CheckError> {
         let possible = at.possible();
+        let own = at.properties();
         let Position { system, fault, members, universe, run, codes, left, .. } = at;
-        let of_proof = STATES.iter().chain(&STEPS).filter(|_| refinement);
+        let of_proof = STATES.iter().chain(steps_of(system)).filter(|_| refinement);
         let held: Vec<(&Property, bool)> =
-            system.properties().map(|p| (p, false)).chain(of_proof.map(|p| (p, true))).collect();
+            own.map(|p| (p, false)).chain(of_proof.map(|p| (p, true))).collect();
         let judge =
             |property| RunJudge::new(PropertyObserver::new(property, members, universe.actors()));
         let mut judges: Vec<_> = held.iter().map(|(property, _)| judge(property)).collect();
@@ -81,6 +82,7 @@ impl Story {
             frames,
             next: next.map(|next| Choice::of(next, bounds, &sent)).collect(),
             left: *left,
+            cycle: None,
         })
     }
 }

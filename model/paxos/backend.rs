@@ -1,5 +1,4 @@
-//! Defines the back ends that explore states, and the two kinds of check: against properties, and against the
-//! specification.
+//! Defines the back ends that explore states, and the kinds of check.
 
 use super::properties::Kind;
 
@@ -45,4 +44,7 @@ pub enum Held {
     ToProperties,
     /// The system is checked against the proved specification; see [`refinement`](super::refinement).
     ToSpecification,
+    /// The system is checked against what the proof of progress assumes, and for dead ends; see
+    /// [`progress`](super::progress).
+    ToProgress,
 }

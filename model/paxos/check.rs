@@ -17,9 +17,10 @@ use super::features::{Matrix, of_core, of_message};
 use super::hunt::hunt;
 #[cfg(test)]
 use super::mutants::Mutant;
+use super::progress;
 use super::properties::{Kind, Property};
 use super::property_observer::{PropertyObserver, watch};
-use super::refinement::{ALONE, STATES, STEPS};
+use super::refinement::{ALONE, STATES, steps_of};
 use super::report::{Outcome, Report, Verdict};
 use super::stock;
 use super::system::{Effort, System};
@@ -42,13 +43,15 @@ impl Plan {
         match (held, backend) {
             (Held::ToSpecification, Backend::Symbolic) => Plan {
                 judged: STATES.iter().chain([&ALONE]).collect(),
-                beyond: STEPS
-                    .iter()
+                beyond: steps_of(system)
                     .map(|step| (step, "diagrams do not tell steps apart"))
                     .collect(),
             },
             (Held::ToSpecification, _) => {
-                Plan { judged: STATES.iter().chain(&STEPS).collect(), beyond: Vec::new() }
+                Plan { judged: STATES.iter().chain(steps_of(system)).collect(), beyond: Vec::new() }
+            }
+            (Held::ToProgress, _) => {
+                Plan { judged: progress::properties_of(system).collect(), beyond: Vec::new() }
             }
             (Held::ToProperties, _) => {
                 let mut plan = Plan { judged: Vec::new(), beyond: Vec::new() };
@@ -85,6 +88,9 @@ pub fn check(
     let report = match backend {
         Backend::Stateright if held == Held::ToSpecification => {
             return Err(CheckError::StepsInStock(system.name));
+        }
+        Backend::Stateright if held == Held::ToProgress => {
+            return Err(CheckError::ProgressInStock(system.name));
         }
         Backend::Stateright => check_stock(system, to, progress)?,
         Backend::Explicit | Backend::Symmetry => check_explicit(system, to, backend, progress)?,

@@ -66,7 +66,9 @@ fn only(number: u32, begun: &[&Epoch], facts: &Facts) -> Facts {
         | Fact::Settled { outcome: Outcome::Done(Done { instance, .. }), .. } => {
             owner(instance) == number
         }
+        Fact::Read(_, end) | Fact::PassedOn(_, end) => owner(end) == number,
         Fact::Submitted(_) | Fact::Kept(..) | Fact::Applied(..) | Fact::Resumed(..) => true,
+        Fact::Queried(_) | Fact::Cleared(..) => true,
         _ => *of == number,
     });
     own.map(|(_, fact)| fact.clone()).collect()

@@ -38,4 +38,6 @@ pub enum CheckError {
         "stock Stateright does not look at steps, so it cannot hold '{0}' to the specification"
     )]
     StepsInStock(&'static str),
+    #[error("stock Stateright cannot check the progress of '{0}'; use a back end")]
+    ProgressInStock(&'static str),
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use stateright::actor::Id;
 
 use super::application::Tally;
+use super::progress::unbounded::Local;
 use crate::paxos::leader::{self, Stance};
 use crate::paxos::pieces::Piece;
 use crate::paxos::{
@@ -62,6 +63,13 @@ pub enum Topic {
     Settled,
     /// The topic of [`Fact::Queried`] and [`Fact::Read`].
     Reads,
+    /// The topic of [`Fact::Polled`] and [`Fact::Confirmed`]. With it, an answer to another leader is no [`Fact::Read`], but
+    /// [`Fact::PassedOn`] and [`Fact::Cleared`].
+    Polls,
+    /// The topic of [`Fact::Local`], for leaders whose patience has no limit.
+    Probed,
+    /// The same, for leaders with a member's patience.
+    Calm,
     /// The topic of [`Fact::WasTold`]. Only systems that name a property with this topic have it.
     OwnReads,
     /// The topic of [`Fact::Holds`]. Only systems that name a property with this topic have it.
@@ -79,8 +87,11 @@ pub enum Topic {
 impl Topic {
     /// True if the facts of this topic have a meaning only among the members of one epoch.
     pub(super) fn is_of_one_epoch(self) -> bool {
-        use Topic::{Cast, Page, Pledged, Promised, Proposed, Snapshots, Told, Voted};
-        matches!(self, Promised | Voted | Pledged | Told | Page | Cast | Proposed | Snapshots)
+        use Topic::{Cast, Page, Pledged, Polls, Promised, Proposed, Snapshots, Told, Voted};
+        matches!(
+            self,
+            Promised | Voted | Pledged | Told | Page | Cast | Proposed | Snapshots | Polls
+        )
     }
 }
 
@@ -124,8 +135,8 @@ pub enum Fact {
     Follower(LeaderId),
     /// A leader has asked for promises for this ballot.
     Campaigned(Ballot),
-    /// The acceptor has said that it had promised no higher ballot than this one.
-    Confirmed(AcceptorId, Ballot),
+    /// In answer to the poll with this number, the acceptor has said that it had promised no higher ballot than this one.
+    Confirmed(AcceptorId, Ballot, u64),
     /// The leader is primary, and would leave this instance undecided for ever.
     Neglected(LeaderId, Instance),
     /// The leader has accepted this request, but will neither propose nor answer it.
@@ -155,6 +166,12 @@ pub enum Fact {
     Queried(RequestId),
     /// A leader has answered this read from the state before this instance.
     Read(RequestId, Instance),
+    /// The primary of this ballot has begun the poll with this number for the read, and has noted this read index.
+    Polled(RequestId, Ballot, u64, Instance),
+    /// A leader has told another one that the log before this instance is enough for the read.
+    PassedOn(RequestId, Instance),
+    /// The same, as a fact of all epochs.
+    Cleared(RequestId, Instance),
     /// A remembered fact: when the read was sent, a leader had applied everything before this instance.
     MustSee(RequestId, Instance),
     /// A request of this client was done, and has shown it the log before this instance. The flag is true for a read.
@@ -168,6 +185,8 @@ pub enum Fact {
     /// A leader has answered this read from the state before this instance, in which its machine had these commands.
     Showed(RequestId, Instance, Tally),
     Serves(AcceptorId, DiskId, Epoch),
+    /// The whole state of a leader or an acceptor, from which the checks of progress go on.
+    Local(Local),
     /// Somebody takes this later epoch to have begun.
     Began(Epoch),
     /// A fact about this later epoch.
@@ -356,6 +375,12 @@ fn observe_unapplied(leader: &Leader, state: &leader::State, facts: &mut Facts) 
     }
 }
 
+fn observe_polls(state: &leader::State, facts: &mut Facts) {
+    let Some(ballot) = state.stance().ballot() else { return };
+    let polled = state.polled_reads().into_iter();
+    facts.extend(polled.map(|(read, poll, index)| Fact::Polled(read, ballot, poll, index)));
+}
+
 fn observe_leader(topic: Topic, leader: &Leader, state: &leader::State, facts: &mut Facts) {
     let me = leader.me;
     match topic {
@@ -403,6 +428,7 @@ fn observe_leader(topic: Topic, leader: &Leader, state: &leader::State, facts: &
             let tally = executor.machine().downcast_ref().cloned();
             facts.extend(tally.map(|tally| Fact::Holds(me, tally, end, executor.count())));
         }
+        Topic::Polls => observe_polls(state, facts),
         Topic::Neglected => {
             facts.extend(state.neglected().into_iter().map(|i| Fact::Neglected(me, i)));
         }
@@ -474,9 +500,8 @@ fn said_by(acceptor: Option<AcceptorId>, message: &Message, topics: &[Topic]) ->
         Message::Prepare { ballot, .. } => {
             [shown(Topic::Campaigns, Some(Fact::Campaigned(*ballot))), None]
         }
-        Message::Confirmed { ballot, .. } => {
-            [shown(Topic::Campaigns, acceptor.map(|it| Fact::Confirmed(it, *ballot))), None]
-        }
+        &Message::Confirmed { ballot, poll } => [Topic::Campaigns, Topic::Polls]
+            .map(|topic| shown(topic, acceptor.map(|it| Fact::Confirmed(it, ballot, poll)))),
         Message::Accept(run) if topics.contains(&Topic::Proposed) => {
             return run.votes().map(Fact::Proposed).collect();
         }

@@ -621,8 +621,11 @@ pub(super) fn campaign_without_quorum(members: &Members, facts: &Facts) -> Judge
         _ => None,
     });
     let each = campaigns.map(|ballot| {
-        let all = members.numbered_acceptors().map(|(acceptor, _)| acceptor);
-        let heard = all.filter(|it| facts.contains(&Fact::Confirmed(*it, ballot))).collect();
+        let confirmer = |fact: &Fact| match *fact {
+            Fact::Confirmed(acceptor, to, _) if to == ballot => Some(acceptor),
+            _ => None,
+        };
+        let heard = facts.iter().filter_map(confirmer).collect();
         let words =
             || format!("{} campaigns under {ballot}, and no quorum has answered it", ballot.leader);
         (!members.phase1(heard)).then(words)

@@ -12,7 +12,7 @@ use super::backend::Backend;
 use super::error::CheckError;
 use super::properties::{Kind, Property};
 use super::property_observer::{PropertyObserver, watch};
-use super::refinement::{STATES, STEPS};
+use super::refinement::{STATES, STEPS, steps_of};
 use super::stock::{self, StockHunt};
 use super::system::System;
 use super::trace::{InWords, Trace};
@@ -20,7 +20,7 @@ use crate::model::checker::engine::bridge::Bridge;
 use crate::model::checker::engine::explicit::{Until, explore_up_to};
 use crate::model::checker::engine::liveness::fairness;
 use crate::model::checker::engine::observe::{Monitor, Scope};
-use crate::model::checker::engine::run::Run;
+use crate::model::checker::engine::run::{Run, RunStep};
 use crate::model::checker::engine::symbolic::Symbolic;
 use crate::model::checker::engine::symmetry::Symmetry;
 use crate::model::checker::engine::universe::{DiskModel, Universe};
@@ -52,6 +52,7 @@ impl Hunt {
 /// - [`Kind::Eventually`] is judged on the graph of fair runs.
 /// - [`Kind::AlwaysReachable`] is judged with decision diagrams. Stock Stateright is an exception, because it has its
 ///   own search for this kind of property.
+/// - The properties of [`progress`](super::progress) are always judged by the engine.
 pub fn hunt<R: Rulebook>(
     system: &'static System,
     rulebook: &R,
@@ -63,6 +64,7 @@ pub fn hunt<R: Rulebook>(
     let start = Instant::now();
     if backend == Backend::Stateright
         && !matches!(property.kind, Kind::AlwaysWithHistory | Kind::Eventually)
+        && !property.is_of_progress()
     {
         return stock::hunt(system, rulebook, property, &|n| progress(&n.into()))
             .map(|hunt| Hunt::of_stock(&hunt, start.elapsed()));
@@ -75,6 +77,8 @@ pub fn hunt<R: Rulebook>(
 pub struct Sought<R: Rulebook> {
     pub bridge: Bridge<Node<R>, PropertyObserver>,
     pub run: Option<Run>,
+    /// The steps that can repeat for ever after the run, if that is how it violates the property.
+    pub cycle: Vec<RunStep>,
     pub trace: Option<Trace>,
     pub states: BigUint,
     pub looked: u64,
@@ -93,7 +97,7 @@ pub fn search<R: Rulebook>(
     let (universe, members) = system.universe(rulebook, machine)?;
     let sought = search_in((system, universe, &members), property, backend, progress)?;
     let in_words = |run| {
-        let words = |u: &_| Trace::of_run(system, u, &members, run, property);
+        let words = |u: &_| Trace::of_lasso(system, u, &members, run, &sought.cycle, property);
         sought.bridge.with_universe(words)
     };
     let trace = sought.run.as_ref().map(in_words).transpose()?;
@@ -118,17 +122,22 @@ pub(crate) fn search_in<R: Rulebook>(
         bridge.hold_to(Expectation::Always, property.name, look)?;
         let (run, states) = throughout(&bridge, property, progress)?;
         let looked = bridge.looked(property.name);
-        return Ok(Sought { bridge, run, trace: None, states, looked });
+        return Ok(Sought { bridge, run, cycle: Vec::new(), trace: None, states, looked });
     }
+    let mut cycle = Vec::new();
     let (run, states) = match (property.kind, backend) {
-        (Kind::Eventually, _) => eventually(&mut universe, &mut look, progress)?,
+        (Kind::Eventually, _) => {
+            let fairness = fairness(&mut universe, &mut look, |n| progress(&n.into()))?;
+            cycle.extend(fairness.lasso.iter().flat_map(|lasso| &lasso.cycle));
+            (fairness.lasso.map(|lasso| lasso.stem), fairness.states.into())
+        }
         (Kind::Always | Kind::Sometimes, Backend::Explicit | Backend::Symmetry) => {
             explicit(system, &mut universe, &mut look, backend, progress)?
         }
         _ => symbolic(&mut universe, &mut look, progress)?,
     };
     let (bridge, looked) = (bridge(system, universe), look.looked());
-    Ok(Sought { bridge, run, trace: None, states, looked })
+    Ok(Sought { bridge, run, cycle, trace: None, states, looked })
 }
 
 /// Prepares a system for Stateright's Explorer, with all properties that Stateright can judge.
@@ -208,15 +217,6 @@ fn symbolic<R: Rulebook>(
     Ok((run, states))
 }
 
-fn eventually<R: Rulebook>(
-    universe: &mut Universe<Node<R>>,
-    watch: &mut Monitor<Node<R>, PropertyObserver>,
-    progress: &dyn Fn(&BigUint),
-) -> Found {
-    let fairness = fairness(universe, watch, |n| progress(&n.into()))?;
-    Ok((fairness.lasso.map(|lasso| lasso.stem), fairness.states.into()))
-}
-
 fn throughout<R: Rulebook>(
     bridge: &Bridge<Node<R>, PropertyObserver>,
     property: &'static Property,
@@ -244,11 +244,12 @@ pub(crate) struct Strayed {
 }
 
 pub(crate) fn stray<R: Rulebook>(
+    system: &System,
     universe: &mut Universe<Node<R>>,
     members: &Members,
     progress: &dyn Fn(&BigUint),
 ) -> Result<Strayed, CheckError> {
-    let held: Vec<_> = STEPS.iter().chain(&STATES).collect();
+    let held: Vec<_> = steps_of(system).chain(&STATES).collect();
     let mut watches: Vec<_> = held.iter().map(|p| watch(p, members, universe)).collect();
     let progress = |n: usize| progress(&n.into());
     let explored = explore_up_to(universe, &mut watches, None, Until::Found, progress)?;

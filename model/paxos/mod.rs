@@ -18,6 +18,7 @@
 //! | [`acceptor_symmetry`] | symmetry reduction over acceptors |
 //! | [`stock`] | the same systems in Stateright's own actor model |
 //! | [`refinement`] | checks that the steps of the code are steps of the specification |
+//! | [`progress`] | checks that the code does what the proof of progress assumes, and has no dead ends |
 //! | [`scope`] | the page that lists what was checked, and what was not |
 
 pub mod acceptor_symmetry;
@@ -39,6 +40,7 @@ pub mod hunt;
 pub mod journal;
 mod linearizability;
 pub mod mutants;
+pub mod progress;
 pub mod properties;
 pub mod property_observer;
 pub mod refinement;

@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use super::error::CheckError;
 use crate::model::checker::engine::universe::DiskModel;
 use crate::paxos::executor::Sessions;
+use crate::paxos::leader::command_queue::CommandQueue;
 use crate::paxos::leader::promise_pages::PromisePages;
 use crate::paxos::learner::Learner;
 use crate::paxos::pieces::Pieces;
@@ -21,7 +22,7 @@ use crate::paxos::{
 
 pub type Origin = (&'static str, &'static [Mutant]);
 
-pub static ORIGINS: [Origin; 10] = [
+pub static ORIGINS: [Origin; 11] = [
     ("The program of 2009 that this project rebuilds had them", &ORIGINAL),
     ("Disks and restarts do this to whoever trusts them", &CRASHES),
     ("Shortcuts that are easily taken", &SHORTCUTS),
@@ -32,6 +33,7 @@ pub static ORIGINS: [Origin; 10] = [
     ("Leaders that send, and hear nothing", &CONTACT),
     ("Votes that have lost, on the last disk", &AUDIT),
     ("What applications need", &APPLICATIONS),
+    ("Leaders that do nothing wrong, and do not get on", &PROGRESS),
 ];
 
 pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
@@ -43,6 +45,8 @@ pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
 pub enum Strays {
     /// The fault endangers agreement, so some step of the mutant violates the specification.
     Yes,
+    /// Some step of a read violates the specification of reads. Only the explicit back end sees that.
+    InReads,
     /// No step violates the specification, because the fault only misuses a log on which all members agree, or stops
     /// the log from growing.
     No,
@@ -772,7 +776,8 @@ static EPOCHS: [Mutant; 12] = [
     },
 ];
 
-const STALE_READ: Mutant = Mutant { property: "reads see all that was applied", ..SOUND };
+const STALE_READ: Mutant =
+    Mutant { property: "reads see all that was applied", strays: Strays::InReads, ..SOUND };
 
 static READS: [Mutant; 6] = [
     Mutant {
@@ -950,6 +955,54 @@ pub static APPLICATIONS: [Mutant; 11] = [
         system: "member-pieces-on-disk",
         property: "one snapshot per instance",
         ..ON_DISK
+    },
+];
+
+/// With `lost-command` and `late-gap`, these are the faults of the proof of progress, under the same names.
+static PROGRESS: [Mutant; 5] = [
+    Mutant {
+        name: "newest-first",
+        fault: "a primary proposes its newest command first",
+        rules: Rules { enqueue: CommandQueue::push_front, ..PAXOS },
+        system: "member-cut-off",
+        property: "nobody overtakes",
+        ..SOUND
+    },
+    Mutant {
+        name: "only-the-newest-is-resent",
+        fault: "a primary repeats only its newest proposal",
+        rules: Rules { resent: |below| Instance(below.0.saturating_sub(1))..below, ..PAXOS },
+        system: "member-cut-off",
+        property: "a primary proposes again",
+        ..SOUND
+    },
+    Mutant {
+        name: "gaps-wait-for-commands",
+        fault: "a primary fills its gaps only while a new command waits",
+        rules: Rules {
+            proposes_until: |end, waiting| if waiting > 0 { end } else { Instance(0) },
+            ..PAXOS
+        },
+        system: "gap",
+        property: "a gap is proposed",
+        ..SOUND
+    },
+    Mutant {
+        name: "idle-primary-is-silent",
+        fault: "a primary sends heartbeats only while it has an open proposal",
+        rules: Rules { beats: |is_idle| !is_idle, ..PAXOS },
+        system: "member-local-read",
+        property: "heartbeats go on",
+        ..SOUND
+    },
+    Mutant {
+        name: "idle-after-handover",
+        fault: "a primary proposes nothing once it has asked a successor, even if that one never campaigns",
+        rules: Rules { awaited_close: |_| Some(ALL.end), ..PAXOS },
+        system: "member-failed-handover",
+        property: "no dead end",
+        strays: Strays::OfEpochs,
+        ..SOUND
     },
 ];
 

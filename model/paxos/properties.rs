@@ -18,6 +18,7 @@ use super::linearizability::{
     no_order_explains, read_goes_back, read_sees_command, stale_read, what_came_first,
     what_reads_must_see,
 };
+use super::progress;
 use crate::model::checker::engine::observe::{Judged, Scope};
 use crate::paxos::Members;
 
@@ -161,6 +162,11 @@ impl Property {
             ),
             Find::InSteps(find) => find(members, step),
         }
+    }
+
+    /// Returns true for a property of [`progress`], which goes on from a state beyond the bounds of its system.
+    pub fn is_of_progress(&self) -> bool {
+        matches!(self.topics, [Topic::Probed | Topic::Calm])
     }
 
     pub fn looks_at(&self) -> Scope {
@@ -414,5 +420,5 @@ pub static PROPERTIES: [Property; 58] = [
 const CHAIN: &[Topic] = &[Topic::Epochs, Topic::Cast];
 
 pub fn property(name: &str) -> Option<&'static Property> {
-    PROPERTIES.iter().find(|property| property.name == name)
+    PROPERTIES.iter().chain(progress::properties()).find(|property| property.name == name)
 }

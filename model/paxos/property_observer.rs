@@ -1,15 +1,17 @@
 //! An observer that checks states, steps and whole runs against a single property.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use stateright::actor::Id;
 
 use super::facts::{Fact, Facts, Observed, Place, Topic, said};
+use super::progress::unbounded::Unbounded;
 use super::properties::{Kind, Property, StepSeen};
 use crate::model::checker::engine::observe::{Judged, Monitor, Observer, Remember, Scope};
 use crate::model::checker::engine::replay::{Replay, Replayed};
 use crate::model::checker::engine::universe::Universe;
-use crate::paxos::{Members, Message, Node, Role, Rulebook, State, Storage};
+use crate::paxos::{Limits, Members, Message, Node, Role, Rulebook, State, Storage, Timer};
 
 #[derive(Debug)]
 pub struct PropertyObserver {
@@ -20,6 +22,8 @@ pub struct PropertyObserver {
     insists: Vec<bool>,
     /// If this field is set, the observer sees only the proposals and promises for this ballot and instance.
     place: Option<Place>,
+    /// The actors without the system's bounds, for a property of progress.
+    unbounded: Option<Arc<Unbounded>>,
 }
 
 impl PropertyObserver {
@@ -30,7 +34,13 @@ impl PropertyObserver {
     ) -> Self {
         let roles = nodes.iter().map(|node| node.role().clone()).collect();
         let insists = nodes.iter().map(|node| node.timing().election.is_some()).collect();
-        PropertyObserver { property, members: members.clone(), roles, insists, place: None }
+        let unbounded = match property.topics {
+            [Topic::Probed] => Some(Unbounded::new(nodes, u32::MAX)),
+            [Topic::Calm] => Some(Unbounded::new(nodes, Limits::default().patience)),
+            _ => None,
+        };
+        let members = members.clone();
+        PropertyObserver { property, members, roles, insists, place: None, unbounded }
     }
 
     pub fn at(self, place: Place) -> Self {
@@ -63,8 +73,31 @@ impl<R: Rulebook> Observer<Node<R>> for PropertyObserver {
         facts.into_iter().collect()
     }
 
-    fn message(&self, from: usize, _: usize, message: &Message) -> Vec<Fact> {
+    fn core_with_timers(
+        &self,
+        actor: usize,
+        state: Option<&State>,
+        storage: Option<&Storage>,
+        timers: &[Timer],
+    ) -> Vec<Fact> {
+        let Some(unbounded) = &self.unbounded else {
+            return Observer::<Node<R>>::core(self, actor, state, storage);
+        };
+        unbounded.take_over(actor, state, storage, timers).map(Fact::Local).into_iter().collect()
+    }
+
+    fn message(&self, from: usize, to: usize, message: &Message) -> Vec<Fact> {
+        // Messages that are under way count as lost there, and so tell no two states apart.
+        if self.unbounded.is_some() {
+            return Vec::new();
+        }
         let facts = said(&self.members, Id::from(from), message, self.property.topics);
+        if let [Fact::Read(read, end), ..] = facts[..]
+            && self.property.topics.contains(&Topic::Polls)
+            && let Some(Role::Leader(_)) = self.roles.get(to)
+        {
+            return vec![Fact::PassedOn(read, end), Fact::Cleared(read, end)];
+        }
         let Some(place) = self.place else { return facts };
         facts.into_iter().filter_map(|fact| fact.at(place)).collect()
     }
@@ -148,7 +181,9 @@ impl RunJudge {
 fn observed<R: Rulebook>(observer: &PropertyObserver, replay: &Replay<'_, Node<R>>) -> Vec<Facts> {
     let core = |(number, actor): (usize, &Replayed<Node<R>>)| {
         let (state, storage) = (actor.state.as_ref(), actor.storage());
-        Observer::<Node<R>>::core(observer, number, state, storage).into_iter().collect()
+        Observer::<Node<R>>::core_with_timers(observer, number, state, storage, &actor.timers)
+            .into_iter()
+            .collect()
     };
     let mut each: Vec<Facts> = replay.actors.iter().enumerate().map(core).collect();
     for sent in &replay.sent {

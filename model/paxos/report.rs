@@ -8,6 +8,7 @@ use num_bigint::BigUint;
 use serde::{Deserialize, Serialize};
 
 use super::backend::Backend;
+use super::facts::Topic;
 #[cfg(feature = "full")]
 use super::features::Matrix;
 use super::properties::Property;
@@ -102,6 +103,10 @@ impl Outcome {
         let verdict = match (holds, looked, left_out) {
             (false, ..) => Verdict::Fails,
             (true, 0, Some(left_out)) => Verdict::LeftOut(left_out.why.into()),
+            // Each probe has a mutant, and so something to judge in some system.
+            (true, 0, None) if property.topics == [Topic::Probed] => Verdict::LeftOut(
+                "no actor of this system comes into a state that it is about".into(),
+            ),
             (true, 0, None) => Verdict::Vacuous,
             (true, ..) => Verdict::Holds,
         };

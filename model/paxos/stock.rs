@@ -191,7 +191,7 @@ fn told<R: Rulebook>(model: &Stock<R>, run: &StockRun<R>, finding: String) -> Tr
         }
         before = action.map(|action| (state, action));
     }
-    Trace { start, steps, finding }
+    Trace { start, steps, cycle: Vec::new(), finding }
 }
 
 /// Describes the messages that are in the network for the first time. If the same message goes to several actors, there

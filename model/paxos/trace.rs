@@ -11,7 +11,7 @@ use super::property_observer::{PropertyObserver, RunJudge};
 use super::system::{Bounds, System};
 use crate::model::checker::engine::bridge::Words;
 use crate::model::checker::engine::replay::Replay;
-use crate::model::checker::engine::run::Run;
+use crate::model::checker::engine::run::{Run, RunStep};
 use crate::model::checker::engine::universe::{Event, Universe};
 use crate::paxos::{Members, Message, Node, Rulebook, Storage, Timer};
 
@@ -28,6 +28,8 @@ pub struct Trace {
     /// What the actors saved and sent before the first step, in words.
     pub start: Vec<String>,
     pub steps: Vec<TraceStep>,
+    /// The steps that can then repeat for ever, if that is how the run violates its property.
+    pub cycle: Vec<TraceStep>,
     pub finding: String,
 }
 
@@ -67,7 +69,21 @@ impl Trace {
         if found.is_none() && at_the_end {
             return Err(CheckError::NotShown(property.name));
         }
-        Ok(Trace { start, steps, finding: finding(property, found) })
+        Ok(Trace { start, steps, cycle: Vec::new(), finding: finding(property, found) })
+    }
+
+    /// Like [`of_run`](Self::of_run), for a run that goes on with a cycle.
+    pub fn of_lasso<R: Rulebook>(
+        system: &System,
+        universe: &Universe<Node<R>>,
+        members: &Members,
+        stem: &Run,
+        cycle: &[RunStep],
+        property: &'static Property,
+    ) -> Result<Self, CheckError> {
+        let mut trace = Trace::of_run(system, universe, members, &stem.then(cycle), property)?;
+        trace.cycle = trace.steps.split_off(stem.steps.len());
+        Ok(trace)
     }
 }
 
@@ -215,7 +231,10 @@ impl fmt::Display for Trace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "    At the start")?;
         self.start.iter().try_for_each(|sent| writeln!(f, "          {sent}"))?;
-        for (number, step) in (1..).zip(&self.steps) {
+        for (number, step) in (1..).zip(self.steps.iter().chain(&self.cycle)) {
+            if number == self.steps.len() + 1 {
+                writeln!(f, "    These steps can repeat for ever")?;
+            }
             writeln!(f, "{number:3}. {}", step.event)?;
             let news = step.saved.iter().chain(&step.sent);
             news.into_iter().try_for_each(|news| writeln!(f, "          {news}"))?;

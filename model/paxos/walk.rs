@@ -18,9 +18,10 @@ pub struct Swarm {
     pub found: Vec<(&'static Property, Option<(u64, Trace)>)>,
 }
 
-/// Explores a system by random walks.
+/// Explores a system by random walks, and judges those of the properties that a single run can show.
 pub fn walk<R: Rulebook>(
     system: &'static System,
+    properties: impl IntoIterator<Item = &'static Property>,
     rulebook: &R,
     machine: DiskModel,
     walks: Walks,
@@ -28,7 +29,7 @@ pub fn walk<R: Rulebook>(
 ) -> Result<Swarm, CheckError> {
     let (mut universe, members) = system.universe(rulebook, machine)?;
     let seen = |kind| matches!(kind, Kind::Always | Kind::AlwaysWithHistory | Kind::Sometimes);
-    let held: Vec<_> = system.properties().filter(|property| seen(property.kind)).collect();
+    let held: Vec<_> = properties.into_iter().filter(|property| seen(property.kind)).collect();
     let watch = |property: &&'static Property| watch(property, &members, &universe);
     let mut watches: Vec<_> = held.iter().map(watch).collect();
     let swarmed = swarm(&mut universe, &mut watches, walks, progress)?;

@@ -98,6 +98,8 @@ fn fault_may_matter(fault: ShellFault, scenario: &Scenario) -> bool {
         ShellFault::Unnoticed(mistake) => {
             scenario.has(|fault| matches!(fault, Fault::Mistake(_, made) if *made == mistake))
         }
+        ShellFault::GossipUndivided => scenario.cluster.has_one_port,
+        ShellFault::AnyCertificate => scenario.cluster.has_certificates,
         ShellFault::StartUnmarked => hides_older_copy(scenario),
         ShellFault::StartedTwice => scenario.has(|fault| matches!(fault, Fault::Twice(_))),
         ShellFault::FailedSyncIgnored => scenario.has(|fault| matches!(fault, Fault::Fail(_))),

@@ -19,6 +19,7 @@
 //! | [`own`] | the same runs with a user's state machine |
 //! | [`trace`] | the trace of a run, in words or as a story for the explorer's page |
 //! | [`mutants`], [`hunt`] | bugs outside the protocol, and the search for a seed that shows a bug |
+//! | [`repeatable`] | the messages that must arrive if they are repeated |
 //! | [`coverage`] | the share of a system's states that the simulator reaches |
 //! | [`cost`] | processor time for each command, in a cluster without faults or checks |
 //! | [`replay`] | recordings of real members, checked in the same way |
@@ -37,6 +38,7 @@ pub mod hunt;
 pub mod mutants;
 pub mod own;
 pub mod random;
+pub mod repeatable;
 pub mod replay;
 pub mod run;
 pub mod scenario;

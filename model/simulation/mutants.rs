@@ -2,6 +2,7 @@
 //! actor. Some of the mutants' faults once existed in this project, and the others are mistakes that are easy to make.
 //! Only simulated members can have faults that lie outside the protocol.
 
+use super::repeatable::Repeatable;
 use crate::model::lab::chaos::plan::Mistake;
 
 /// A fault that lies outside the protocol.
@@ -56,6 +57,12 @@ pub enum ShellFault {
     NoKeepAlive,
     /// The transport never says that it is done with a frame, so the host drops all its repetitions.
     TicketKept,
+    /// The host drops all messages of this kind.
+    Withheld(Repeatable),
+    /// At a port that both roles share, only the acceptor gets the frames that name no role.
+    GossipUndivided,
+    /// A member admits whoever has the key of some certificate.
+    AnyCertificate,
     /// The host takes QUIC for plain datagrams, and repeats what is under way.
     #[cfg_attr(not(test), allow(dead_code))]
     RepeatsUnderway,
@@ -229,5 +236,20 @@ pub static SHELL_MUTANTS: &[ShellMutant] = &[
         "ticket-kept",
         "what QUIC has lost counts as under way for ever, and is never repeated",
         ShellFault::TicketKept,
+    ),
+    mutant(
+        "questions-withheld",
+        "a host drops its leader's requests to catch up",
+        ShellFault::Withheld(Repeatable::Question),
+    ),
+    mutant(
+        "gossip-undivided",
+        "a leader that shares its acceptor's port gets no frame that names no role",
+        ShellFault::GossipUndivided,
+    ),
+    mutant(
+        "any-certificate",
+        "a member admits a certificate that its authority has not issued",
+        ShellFault::AnyCertificate,
     ),
 ];

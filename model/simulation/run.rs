@@ -127,7 +127,8 @@ impl World {
     }
 
     fn check_progress(&mut self) -> Result<(), Failure> {
-        let Checkers { progress, ledger, .. } = &mut self.checkers;
+        let Checkers { delivery, progress, ledger, .. } = &mut self.checkers;
+        delivery.check(&self.cluster)?;
         progress.check(&self.cluster, ledger, &self.clients.waits(), self.clients.open_writes())
     }
 

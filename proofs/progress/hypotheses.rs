@@ -98,7 +98,7 @@ fn counting() -> Vec<Named> {
         ),
         named(
             "a command yields finitely often",
-            "there are finitely many gaps, and finitely many commands and proposals before each command",
+            "gaps only cover the finitely many votes of lower ballots, and finitely much comes before each command",
             forall([C], exists([I], !GAP.of([I]) & !YIELDS.of([C, I]))),
         ),
         named(

@@ -1,5 +1,6 @@
 //! The steps of the argument. `proofs/README.md` tells it in words.
 
+use super::tenure::is_needless;
 use super::vocabulary::*;
 use crate::proof::limit::Lemma;
 use crate::proof::logic::{Formula, exists, forall};
@@ -104,11 +105,11 @@ fn chooses() -> Lemma {
         "assigned instances are attended",
         "no command loses its instance",
     ];
-    let is_applied = exists([I], CHOSEN.of([I, C]) & EXECUTED.of([I]));
+    let is_executed = exists([I], CHOSEN.of([I, C]) & EXECUTED.of([I]));
     let lemma = lemma(
         "every command is chosen",
-        "each command that the leader takes is chosen and applied, unless its client acknowledges it before",
-        forall([C], TAKEN.of([C]).implies(is_applied | SETTLED.of([C]))),
+        "each command that the leader takes is chosen and executed, unless it needs no proposal when its turn comes",
+        forall([C], TAKEN.of([C]).implies(is_executed | is_needless(C))),
         uses,
     );
     Lemma { is_theorem: true, ..lemma }

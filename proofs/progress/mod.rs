@@ -1,6 +1,7 @@
 //! The proof of progress: the leader of the highest ballot has each command chosen that it takes.
 //!
 //! All of it is about one leader and one ballot, in a run in which that leader stays candidate or primary under that ballot.
+//! Its patience has no limit here. A real leader does the same until it gives up.
 //!
 //! | file | what it holds |
 //! | --- | --- |

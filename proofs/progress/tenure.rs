@@ -104,7 +104,10 @@ fn of_the_queue() -> Vec<Action> {
     let is_settled = guard(
         "it is settled",
         "only a command that needs no proposal leaves the queue without one",
-        &[(PENDING, "if !executor.has(id) {")],
+        &[
+            (PENDING, "if !executor.has(id) {"),
+            (PENDING, "let Some(earlier) = self.waiting.pop_back()"),
+        ],
         SETTLED.of([C]),
     );
     let is_new = || !TAKEN.of([C]);
@@ -122,7 +125,7 @@ fn of_the_queue() -> Vec<Action> {
         ),
         action(
             "settle",
-            "the leader applies a command, or one by which its client acknowledges it",
+            "a command comes to need no proposal: the leader would not apply it again, or a later tick replaces it",
             &[C],
             Vec::new(),
             vec![adds_one(&SETTLED, [C])],
@@ -132,7 +135,7 @@ fn of_the_queue() -> Vec<Action> {
             "a command leaves the queue without a proposal",
             &[C],
             vec![is_settled],
-            vec![adds_one(&DEQUEUED, [C])],
+            vec![adds_one(&DEQUEUED, [C]), adds_one(&SKIPPED, [C])],
         ),
     ]
 }
@@ -140,6 +143,11 @@ fn of_the_queue() -> Vec<Action> {
 /// The leader has not passed over this instance.
 fn is_attended(instance: Var) -> Formula {
     GAP.of([instance]) | OPENED.of([instance]) | KNOWS.of([instance])
+}
+
+/// The command has left the queue without an instance, and needs none.
+pub(super) fn is_needless(command: Var) -> Formula {
+    SKIPPED.of([command]) & SETTLED.of([command])
 }
 
 fn propose_command() -> Action {
@@ -260,10 +268,10 @@ fn of_commands() -> Vec<Named> {
         ),
         named(
             "no command is lost",
-            "a command that waits no more has an instance, or is settled",
+            "a command that waits no more has an instance, or was skipped and is settled",
             forall(
                 [C],
-                DEQUEUED.of([C]).implies(exists([I], ASSIGNED.of([I, C])) | SETTLED.of([C])),
+                DEQUEUED.of([C]).implies(exists([I], ASSIGNED.of([I, C])) | is_needless(C)),
             ),
         ),
         named(

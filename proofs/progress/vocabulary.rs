@@ -32,19 +32,22 @@ pub static TAKEN: Relation = Relation::new("taken", &[VALUE]);
 pub static AHEAD: Relation = Relation::new("ahead", &[VALUE, VALUE]);
 /// `dequeued(c)`: `c` waits no more.
 pub static DEQUEUED: Relation = Relation::new("dequeued", &[VALUE]);
-/// `settled(c)`: `c` needs no proposal, because the leader has applied it, or its client has acknowledged it.
+/// `settled(c)`: `c` needs no proposal. The leader has applied it, or has forgotten it, or its client has given it up, or it
+/// is a tick of the clock that a later one replaces.
 pub static SETTLED: Relation = Relation::new("settled", &[VALUE]);
+/// `skipped(c)`: `c` has left the queue without an instance.
+pub static SKIPPED: Relation = Relation::new("skipped", &[VALUE]);
 /// `yields(c, i)`: `i` was opened before `c` was taken, or for a command ahead of `c`.
 pub static YIELDS: Relation = Relation::new("yields", &[VALUE, INSTANCE]);
 
-pub static STATE: [&Relation; 12] = [
+pub static STATE: [&Relation; 13] = [
     &PRIMARY, &GAP, &OPENED, &ASSIGNED, &KNOWS, &CHOSEN, &EXECUTED, &TAKEN, &AHEAD, &DEQUEUED,
-    &SETTLED, &YIELDS,
+    &SETTLED, &SKIPPED, &YIELDS,
 ];
 
-/// `up(n)`: from some time on, acceptor `n` runs, and is connected to the leader.
+/// `up(n)`: from some time on, acceptor `n` runs, is admitted, has a disk that works, and is connected to the leader.
 pub static UP: Relation = Relation::new("up", &[NODE]);
-/// `reaches(l)`: the same for another leader.
+/// `reaches(l)`: the same for another leader, whose state machine has not diverged.
 pub static REACHES: Relation = Relation::new("reaches", &[LEADER]);
 /// `refuses(n)`: `n` ever promises a higher ballot.
 pub static REFUSES: Relation = Relation::new("refuses", &[NODE]);

@@ -1,8 +1,10 @@
-//! The proof that reads are linearizable: a read sees every instance that was decided before it began.
+//! The proof that reads are linearizable: a read sees every instance that was decided before it began, and only instances
+//! that are decided before it is answered.
 //!
 //! It adds the steps of a read to the specification of Paxos, whose actions go on meanwhile. An answer names the end of the
 //! log that it shows, so "a read sees instance `i`" means that this end is after `i`.
 
+#[cfg(feature = "full")]
 pub(super) mod faults;
 
 use super::logic::{Element, Formula, Relation, Sort, Var, equal, exists, forall};
@@ -12,20 +14,20 @@ use super::spec::vocabulary::*;
 use super::spec::{Action, Guard, Named, Specification, paxos};
 
 pub const READ: Sort = Sort("read");
-const R: Var = Var::new("r", READ);
+pub const R: Var = Var::new("r", READ);
 /// A second phase-2 quorum.
 const S: Var = Var::new("s", QUORUM2);
 
 /// `began(r)`: a client has sent the read `r`.
-static BEGAN: Relation = Relation::new("began", &[READ]);
+pub static BEGAN: Relation = Relation::new("began", &[READ]);
 /// `precedes(r, x, i, v, q)`: when `r` began, all of `q` had voted for `v` in `i` under `x`.
 static PRECEDES: Relation = Relation::new("precedes", &[READ, BALLOT, INSTANCE, VALUE, QUORUM2]);
 /// `polled(r, b, k)`: the primary of `b` has given `r` the read index `k`.
-static POLLED: Relation = Relation::new("polled", &[READ, BALLOT, INSTANCE]);
+pub static POLLED: Relation = Relation::new("polled", &[READ, BALLOT, INSTANCE]);
 /// `confirmed(n, r, b)`: acceptor `n` has told the primary of `b` that it has no higher ballot, and this counts for `r`.
-static CONFIRMED: Relation = Relation::new("confirmed", &[NODE, READ, BALLOT]);
+pub static CONFIRMED: Relation = Relation::new("confirmed", &[NODE, READ, BALLOT]);
 /// `cleared(r, k)`: some leader knows that the log before `k` is enough for `r`.
-static CLEARED: Relation = Relation::new("cleared", &[READ, INSTANCE]);
+pub static CLEARED: Relation = Relation::new("cleared", &[READ, INSTANCE]);
 /// `answered(r, k)`: a leader has answered `r` from its state after the log before `k`.
 static ANSWERED: Relation = Relation::new("answered", &[READ, INSTANCE]);
 
@@ -34,6 +36,7 @@ const SMALL: [(Sort, Element); 7] =
     [(NODE, 2), (BALLOT, 2), (INSTANCE, 3), (VALUE, 1), (QUORUM1, 2), (QUORUM2, 2), (READ, 1)];
 
 const RULES: &str = "src/paxos/rules.rs";
+const ELECTION: &str = "src/paxos/leader/election.rs";
 const READS: &str = "src/paxos/leader/reads.rs";
 const LOCAL_READS: &str = "src/paxos/leader/local_reads.rs";
 
@@ -55,16 +58,33 @@ pub fn reads() -> Specification {
                 (EARLIER.of([I, J]) & !EARLIER.of([K, J])).implies(EARLIER.of([I, K])),
             ),
         )],
-        actions: [vec![begin(), poll(), confirm()], of_the_index()].concat(),
+        actions: [vec![begin(), poll(), confirm(), clear()], of_the_index()].concat(),
         invariant: [of_ballots(), of_indexes()].concat(),
-        safety: vec![named(
-            "reads are linearizable",
-            "a read sees each instance that was decided when it began, at the primary or at any other leader",
-            sees(ANSWERED.of([R, K])),
-        )],
+        safety: safety(),
         small: &SMALL,
         ..reads
     }
+}
+
+fn safety() -> Vec<Named> {
+    let is_chosen = forall([N], MEMBER2.of([N, Q]).implies(VOTED.of([N, X, I, V])));
+    vec![
+        named(
+            "reads see what is decided",
+            "a read sees each instance that was decided when it began, at the primary or at any other leader",
+            sees(ANSWERED.of([R, K])),
+        ),
+        named(
+            "reads see nothing else",
+            "each instance that an answer shows is decided, so every later read sees it too",
+            shows_only(exists([X, V, Q], is_chosen)),
+        ),
+    ]
+}
+
+/// This holds of each instance `i` that an answer shows.
+fn shows_only(conclusion: Formula) -> Formula {
+    forall([R, K, I], (ANSWERED.of([R, K]) & EARLIER.of([I, K])).implies(conclusion))
 }
 
 fn precedes() -> Formula {
@@ -95,7 +115,7 @@ fn has_begun(upheld: &'static [(&'static str, &'static str)]) -> Guard {
 }
 
 fn poll() -> Action {
-    let index = &[(RULES, "read_index: Instance::max")];
+    let index = &[(RULES, "read_index: Instance::max"), (ELECTION, "learner.end().max(voted)")];
     let has_no_votes = forall([X], BELOW.of([X, B]).implies(ABSTAINED.of([N, B, I, X])));
     let is_free = forall([N], MEMBER1.of([N, P]).implies(has_no_votes));
     let guards = vec![
@@ -141,7 +161,7 @@ fn is_enough(upheld: &'static [(&'static str, &'static str)]) -> Guard {
     )
 }
 
-fn of_the_index() -> Vec<Action> {
+fn clear() -> Action {
     let guards = vec![
         guard(
             "it has polled",
@@ -156,20 +176,33 @@ fn of_the_index() -> Vec<Action> {
             forall([N], MEMBER2.of([N, S]).implies(CONFIRMED.of([N, R, B]))),
         ),
     ];
+    action(
+        "clear",
+        "a primary finds that it was still primary when the read began",
+        &[R, B, K, S],
+        guards,
+        vec![adds_one(&CLEARED, [R, K])],
+    )
+}
+
+fn of_the_index() -> Vec<Action> {
     let passes_on = &[
         (READS, "poll.index <= instance &&"),
         (LOCAL_READS, "answer(query.view(), end.max(index),"),
         (RULES, "relays_with: |index| index"),
     ];
     let answers = &[(READS, "poll.index <= instance &&"), (RULES, "may_read: |end, index|")];
+    let has_log = guard(
+        "it has the log",
+        "the leader has learned each instance that its answer shows",
+        &[
+            (LOCAL_READS, "let end = learner.first_unchosen();"),
+            (RULES, "void: Learner::end_at"),
+            (RULES, "is_readable: |machine, end|"),
+        ],
+        forall([I], EARLIER.of([I, K]).implies(exists([V], LEARNED.of([I, V])))),
+    );
     vec![
-        action(
-            "clear",
-            "a primary finds that it was still primary when the read began",
-            &[R, B, K, S],
-            guards,
-            vec![adds_one(&CLEARED, [R, K])],
-        ),
         action(
             "pass on",
             "a primary or a relay names an index to a follower",
@@ -181,7 +214,7 @@ fn of_the_index() -> Vec<Action> {
             "answer",
             "a leader answers from its state, which has the log before k",
             &[R, J, K],
-            vec![is_enough(answers)],
+            vec![is_enough(answers), has_log],
             vec![adds_one(&ANSWERED, [R, K])],
         ),
     ]
@@ -249,6 +282,11 @@ fn of_indexes() -> Vec<Named> {
             "an answer covers all",
             "the same holds for the end of the log that an answer shows",
             sees(ANSWERED.of([R, K])),
+        ),
+        named(
+            "an answer shows what is learned",
+            "some leader has learned each instance before that end",
+            shows_only(exists([V], LEARNED.of([I, V]))),
         ),
     ]
 }

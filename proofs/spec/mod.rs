@@ -129,7 +129,6 @@ pub fn paxos() -> Specification {
 
 impl Specification {
     /// Returns a specification that adds nothing to its base yet.
-    #[cfg(feature = "full")]
     pub fn on_top_of(base: Specification, title: &'static str) -> Self {
         Specification {
             title,

@@ -2,7 +2,7 @@
 
 mod connections;
 mod readable;
-mod shared;
+pub(crate) mod shared;
 pub mod timer;
 mod traffic;
 

@@ -61,6 +61,12 @@ impl Audit {
         })
     }
 
+    /// Returns the instance before which the primary of this ballot has said that it knows all decrees.
+    #[cfg(feature = "check")]
+    pub(super) fn vouched_by(&self, ballot: Ballot) -> Instance {
+        if ballot == self.ballot { self.chosen } else { Instance(0) }
+    }
+
     /// Returns true if this proposal only tells that votes under earlier ballots are for the chosen decrees. The
     /// primary needs no answer then.
     #[inline]

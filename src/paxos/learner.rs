@@ -95,7 +95,7 @@ impl Learner {
     }
 
     /// Takes the first decrees out of the backlog. The leader must apply them, or defer them again.
-    pub(super) fn resume(&mut self) {
+    pub(crate) fn resume(&mut self) {
         self.join(RESUMED);
     }
 

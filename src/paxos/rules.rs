@@ -16,7 +16,7 @@ use super::block::Block;
 use super::epoch::{DiskId, Epoch, Participant, Roster};
 use super::executor::{Executor, Retention, Sessions};
 use super::leader::command_queue::CommandQueue;
-use super::leader::promise_pages::PromisePages;
+use super::leader::promise_pages::{PageRequest, PromisePages};
 use super::leader::snapshot::{KnownSnapshots, Snapshot};
 use super::leader::{Stance, State};
 use super::learner::Learner;
@@ -240,6 +240,28 @@ pub struct Rules {
     /// Whether a state machine on disk takes the place of the one in a snapshot, given where their commands end. It
     /// must not lack a command, because the log goes on after the snapshot (Ongaro 5.2).
     pub outlasts: fn(own: Instance, snapshots: Instance) -> bool,
+    /// The requests that a candidate repeats after a timeout: those for the pages that count as lost (PMS 2.1, where
+    /// messages can be lost).
+    pub asks_again: fn(&mut PromisePages, Instance, &Learner, u32) -> Vec<PageRequest>,
+    /// Adds a page to a promise, whether or not it is the last one (PMS 3). Returns false if it has nothing new.
+    pub takes_page: fn(&mut PromisePages, from: Instance, next: Option<Instance>) -> bool,
+    /// Puts a new command at the end of the queue. Elsewhere it could keep older ones waiting for ever.
+    pub enqueue: fn(waiting: &mut CommandQueue, command: CommandRef<'_>),
+    /// The instance before which a primary proposes: the end of its window, whether or not new commands wait. Gaps must be
+    /// filled, or nothing after them is applied (PMS 3).
+    pub proposes_until: fn(window_end: Instance, waiting: usize) -> Instance,
+    /// The Close for which a primary waits after it has asked a successor: the same as before. It goes on proposing, because
+    /// the successor may never campaign (Ongaro 3.10).
+    pub awaited_close: fn(before: Option<Instance>) -> Option<Instance>,
+    /// The instances whose open proposals a primary repeats: all that were open at the last timeout, from the oldest on.
+    pub resent: fn(stalled_below: Instance) -> Range<Instance>,
+    /// Takes decrees out of the backlog, so that they are applied (PMS 3).
+    pub resume: fn(learner: &mut Learner),
+    /// Whether a primary sends its heartbeat to the other leaders. An idle one does too, or they might never learn its last
+    /// decrees (PMS 2.3).
+    pub beats: fn(is_idle: bool) -> bool,
+    /// The instance up to which a leader catches up after a heartbeat: the end of the primary's log (PMS 2.3).
+    pub catches_up_to: fn(chosen: Instance) -> Instance,
 }
 
 /// The correct rules of Paxos.
@@ -318,6 +340,15 @@ pub const PAXOS: Rules = Rules {
     is_joined: |come, all| come == all,
     has_command: |instance, applied| instance < applied,
     outlasts: |own, snapshots| own >= snapshots,
+    asks_again: PromisePages::on_timeout,
+    takes_page: PromisePages::receive,
+    enqueue: CommandQueue::push_back,
+    proposes_until: |window_end, _waiting| window_end,
+    awaited_close: |before| before,
+    resent: |stalled_below| Instance(0)..stalled_below,
+    resume: Learner::resume,
+    beats: |_is_idle| true,
+    catches_up_to: |chosen| chosen,
 };
 
 /// The rules of a node, as a type.

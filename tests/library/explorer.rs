@@ -41,6 +41,22 @@ fn each_fault_shows_at_the_end_of_its_run() {
     assert!(seen >= 10, "{seen}");
 }
 
+/// Only a whole run shows that a primary never steps down.
+#[test]
+fn a_run_that_never_ends_is_shown_with_its_loop() {
+    let (at, steps) = caught("deaf-primary-stays");
+    let story = |at| match answer(&Question::Story { at, refinement: false }).unwrap() {
+        Answer::Story(story) => story,
+        _ => panic!("no story"),
+    };
+    let whole = story(at.clone());
+    assert!(whole.cycle.is_some_and(|first| (2..=steps).contains(&first)), "{:?}", whole.cycle);
+    assert_eq!(whole.violation().unwrap().1, "a leader without a quorum steps down");
+
+    // Without the fault, the same steps leave something to do.
+    assert_eq!(story(Place { fault: String::new(), ..at }).cycle, None);
+}
+
 #[test]
 fn a_test_that_an_earlier_release_has_saved_finds_its_fault() {
     let run = "9116cf49.f4686214.11cb3d90.b5981e76.e9283d1f.310f5433.c29af2e7.e6e5278c.7395f319.c43f4199.ed0f8155.67a969d5";

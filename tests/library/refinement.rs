@@ -8,7 +8,7 @@ use crate::model::paxos::check::{check, check_mutant};
 use crate::model::paxos::error::CheckError;
 use crate::model::paxos::hunt::hunt;
 use crate::model::paxos::mutants::{Mutant, Strays, mutant, mutants};
-use crate::model::paxos::refinement::{self, ALONE, STATES, STEPS};
+use crate::model::paxos::refinement::{self, ALONE, READ_STEPS, STATES, STEPS, steps_of};
 use crate::model::paxos::report::{Report, Verdict};
 use crate::model::paxos::systems::{system, systems};
 use crate::paxos::{
@@ -27,7 +27,7 @@ fn refines(name: &str, backend: Backend) -> Report {
     for outcome in &report.outcomes {
         let shown = outcome.counterexample.iter().map(ToString::to_string).collect::<String>();
         let (property, verdict) = (outcome.property, &outcome.verdict);
-        let asked = !STEPS.iter().any(|step| step.name == property.name);
+        let asked = !STEPS.iter().chain(&READ_STEPS).any(|step| step.name == property.name);
         let fits = match verdict {
             Verdict::Holds => outcome.looked > 0,
             Verdict::LeftOut(_) => outcome.looked == 0,
@@ -45,7 +45,7 @@ fn every_step_is_one_of_the_specification() {
     let (mut steps, mut judged) = (0, 0);
     for system in systems().filter(|system| system.states <= VISITED) {
         let report = refines(system.name, Backend::Explicit);
-        assert_eq!(report.outcomes.len(), STATES.len() + STEPS.len());
+        assert_eq!(report.outcomes.len(), STATES.len() + steps_of(system).count());
         let new = report.judged.unwrap();
         assert!(new > 0, "{} says nothing", system.name);
         steps += report.steps.unwrap();
@@ -130,6 +130,14 @@ faults! {
     old_messages_count: "old-messages-count", "leaders learn as specified", 9;
     void_votes_are_kept: "void-votes-are-kept", "acceptors vote as specified", 10;
     old_quorum_counts: "old-quorum-counts", "leaders propose as specified", 7;
+    deposed_primary_reads: "deposed-primary-reads", "leaders answer reads as specified", 6;
+    one_confirms: "one-confirms", "leaders answer reads as specified", 8;
+    confirms_any_ballot: "confirms-any-ballot", "acceptors confirm as specified", 8;
+    old_poll_counts: "old-poll-counts", "leaders answer reads as specified", 10;
+    old_ballot_confirms: "old-ballot-confirms", "leaders answer reads as specified", 10;
+    read_overtakes_proposal: "read-overtakes-proposal", "primaries poll as specified", 4;
+    follower_reads_early: "follower-reads-early", "leaders answer reads as specified", 11;
+    relay_answers_at_once: "relay-answers-at-once", "leaders answer reads as specified", 6;
 }
 
 /// The specification does not cover clients, so this test leaves out the faults of clients. The script `.ci/deep
@@ -137,7 +145,8 @@ faults! {
 #[test]
 fn other_faults_keep_to_the_specification() {
     for mutant in mutants() {
-        assert_eq!(mutant.strays == Strays::Yes, STRAY.contains(&mutant.name), "{}", mutant.name);
+        let strays = matches!(mutant.strays, Strays::Yes | Strays::InReads);
+        assert_eq!(strays, STRAY.contains(&mutant.name), "{}", mutant.name);
         if mutant.strays == Strays::No && system(mutant.system).unwrap().states <= VISITED {
             let hunt = catch_by_specification(mutant, &|_| {}).unwrap();
             assert_eq!(hunt.trace, None, "{}", mutant.name);

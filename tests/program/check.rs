@@ -375,3 +375,31 @@ fn systems_and_mutants_are_held_to_the_specification() {
     assert_eq!(output.status.code(), Some(0));
     assert!(out(&output).contains("this fault lies elsewhere"), "{}", out(&output));
 }
+
+#[test]
+fn systems_and_mutants_are_held_to_the_proof_of_progress() {
+    let report = json(&synod(&["check", "--progress", "member-cut-off", "--json"]));
+    let system = &report["systems"][0];
+    assert_eq!(system["passes"], true, "{system}");
+    let dead_ends = system["properties"].as_array().unwrap().last().unwrap();
+    assert!(dead_ends["name"] == "no dead end" && dead_ends["holds"] == true, "{dead_ends}");
+
+    let walks = ["check", "swarm", "member-everything", "--progress", "--walks", "2", "--json"];
+    let walked = json(&synod(&walks));
+    assert_eq!(
+        walked["properties"]["no dead end"],
+        serde_json::json!({"kind": "always", "found": null})
+    );
+
+    let output = synod(&["check", "--progress", "gap", "--backend", "stock"]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(err(&output).contains("cannot check the progress"), "{}", err(&output));
+
+    let output = synod(&["check", "--progress", "--mutant", "late-gap"]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(out(&output).contains("in a probe from this state"), "{}", out(&output));
+
+    let output = synod(&["check", "--progress", "--mutant", "stale-accept"]);
+    assert_eq!(output.status.code(), Some(0));
+    assert!(out(&output).contains("this fault lies elsewhere"), "{}", out(&output));
+}

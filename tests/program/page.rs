@@ -83,6 +83,18 @@ fn the_link_of_a_fault_leads_to_its_violation() {
     has_no_errors(&page, &explorer.link);
 }
 
+#[test]
+fn a_run_that_never_ends_is_played_in_a_loop() {
+    let Some(mut page) = Browser::open("page-loop", WINDOW) else { return };
+    let explorer = explore(&["--mutant", "deaf-primary-stays"]);
+    page.go(&explorer.link.replace("&step=0", ""));
+    page.wait("document.querySelector('.finding.bad')");
+    assert!(text(&mut page, ".steps").contains("the loop begins"));
+    page.eval("play()");
+    page.wait("document.querySelector('.steps li.here.cycle') && playing");
+    has_no_errors(&page, explorer.link.split('#').next().unwrap());
+}
+
 /// Clicks the first possible step whose text has all of these words.
 fn take(page: &mut Browser, words: &[&str]) {
     let steps = page.eval("document.querySelectorAll('.steps li').length").as_u64().unwrap();

@@ -29,18 +29,18 @@ fn everything_is_proved_in_a_table_and_in_json() {
     let text = out(&output);
     let rows = text.lines().filter(|line| line.trim_end().ends_with(" proved")).count();
     assert_eq!(rows, 5, "{text}");
-    assert!(text.contains("338 obligations proved, ") && text.contains("agreement"), "{text}");
+    assert!(text.contains("353 obligations proved, ") && text.contains("agreement"), "{text}");
 
     let text = out(&prove(&["--each"]));
     let rows = text.lines().filter(|line| line.trim_end().ends_with(" proved")).count();
-    assert_eq!(rows, 338, "{text}");
+    assert_eq!(rows, 353, "{text}");
 
     let output = prove(&["--json"]);
     assert_eq!(output.status.code(), Some(0));
     let report = json(&output);
     assert_eq!(report["holds"], true);
     let obligations = report["obligations"].as_array().unwrap();
-    assert_eq!(obligations.len(), 338);
+    assert_eq!(obligations.len(), 353);
     for one in obligations {
         for key in ["moment", "holds", "instances", "learned", "lessons", "milliseconds"] {
             assert!(!one[key].is_null(), "no '{key}' in {one}");
@@ -70,7 +70,7 @@ fn everything_is_needed_and_every_fault_is_found() {
     let output = prove(&["--sensitivity"]);
     assert_eq!(output.status.code(), Some(0));
     let text = out(&output);
-    let last = "125 of 125 axioms, conjuncts, guards and hypotheses are needed; 29 of 29 faults";
+    let last = "127 of 127 axioms, conjuncts, guards and hypotheses are needed; 29 of 29 faults";
     assert!(text.contains(last) && text.contains("2 acceptors, 3 ballots, 2 values"), "{text}");
 
     let report = json(&prove(&["--sensitivity", "--json"]));
@@ -150,9 +150,9 @@ fn every_question_is_written_into_a_file() {
     let into = folder.join("a/b").display().to_string();
     let output = prove(&["--smt2", &into]);
     assert_eq!(output.status.code(), Some(0));
-    assert!(out(&output).starts_with("521 files are in "), "{}", out(&output));
+    assert!(out(&output).starts_with("538 files are in "), "{}", out(&output));
     let files: Vec<_> = fs::read_dir(&into).unwrap().map(|entry| entry.unwrap().path()).collect();
-    assert_eq!(files.len(), 521);
+    assert_eq!(files.len(), 538);
     for file in files {
         let text = fs::read_to_string(&file).unwrap();
         let code = text.lines().filter(|line| !line.starts_with(';')).collect::<String>();
@@ -176,7 +176,7 @@ fn a_solver_that_is_right_agrees() {
     assert_eq!(output.status.code(), Some(0), "{}", err(&output));
     let report = json(&output);
     assert_eq!(report["holds"], true);
-    assert_eq!(report["solvers"][0]["queries"].as_array().unwrap().len(), 521);
+    assert_eq!(report["solvers"][0]["queries"].as_array().unwrap().len(), 538);
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn a_solver_that_disagrees_or_does_not_know_fails() {
         ": it failed, and said: unsat; no such option; must be unsat".to_owned(),
         ": no answer; no such option; must be unsat".to_owned(),
         " more questions were not asked, as earlier ".to_owned(),
-        "1901 ANSWERS ARE NOT AS THEY MUST BE.".to_owned(),
+        "1967 ANSWERS ARE NOT AS THEY MUST BE.".to_owned(),
     ] {
         assert!(text.contains(&line), "no '{line}' in {text}");
     }
@@ -234,6 +234,6 @@ fn a_solver_that_always_hangs_is_soon_given_up() {
     assert_eq!(output.status.code(), Some(1), "{}", err(&output));
     let text = out(&output);
     assert!(text.contains(" more questions were not asked, as earlier "), "{text}");
-    assert!(text.contains("521 ANSWERS ARE NOT AS THEY MUST BE."), "{text}");
+    assert!(text.contains("538 ANSWERS ARE NOT AS THEY MUST BE."), "{text}");
     assert!(text.lines().count() < 20, "{text}");
 }

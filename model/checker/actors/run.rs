@@ -414,14 +414,10 @@ pub(super) fn confirm<A: Checkable, C, H: History>(
         frames: player.frames,
         ..Story::default()
     };
-    if is_eventually {
-        let words = match stem + 1 {
-            first if first > last => "no step is possible, and it has not happened".to_owned(),
-            first => {
-                format!("it has not happened, and the steps from {first} on can repeat for ever")
-            }
-        };
-        story.violate(property.name, words);
+    if is_eventually && stem < last {
+        story.miss_for_ever(property.name, stem);
+    } else if is_eventually {
+        story.violate(property.name, "no step is possible, and it has not happened".to_owned());
     }
     let steps = story.frames.iter().skip(1).map(|frame| frame.event.clone()).collect();
     Ok(Some(Run { property: property.name, is_example, steps, stem, story: Arc::new(story) }))

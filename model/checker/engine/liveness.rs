@@ -8,7 +8,7 @@
 //! component either, so it is enough to check the maximal strongly connected components ("Model Checking", Clarke,
 //! Grumberg and Peled 1999, section 6.3).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use indexmap::{IndexMap, IndexSet};
 use petgraph::algo::kosaraju_scc;
@@ -19,13 +19,16 @@ use stateright::actor::Actor;
 use super::local_states::{State, Steps};
 use super::observe::{Monitor, Observer};
 use super::run::{Run, RunStep};
-use super::universe::{CheckableActor, Stimulus, Universe, UniverseError};
+use super::universe::{CheckableActor, CoreId, Stimulus, Universe, UniverseError};
 
 /// A lasso: a fair run that never reaches the goal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lasso {
     /// A shortest run from the start to the set of states in which the lasso stays for ever.
     pub stem: Run,
+    /// The steps that lead from the end of the stem back there, and that a fair run may repeat for ever. There are none if
+    /// no timer runs.
+    pub cycle: Vec<RunStep>,
     /// The size of the set of states in which the lasso stays for ever. A lasso stays in a single state if the run may
     /// simply stop there.
     pub states: usize,
@@ -75,10 +78,32 @@ pub fn fairness<A: CheckableActor, O: Observer<A>>(
     builder.universe.healthy()?;
     graph.fair = builder.actions.iter().map(|(_, what)| *what != Stimulus::Crash).collect();
     let steps = graph.edges.iter().map(Vec::len).sum();
-    let lasso = graph
-        .trap()
-        .map(|trap| Lasso { stem: builder.run_to(trap.states[0]), states: trap.states.len() });
+    let lasso = graph.trap().map(|trap| builder.lasso(&graph, &trap));
     Ok(Fairness { states: graph.edges.len(), steps, lasso })
+}
+
+/// Returns the number of steps after which a run enters a cycle that leads to its end, and that a fair run may repeat for
+/// ever. Returns `None` if it ends in no such cycle.
+pub fn cycle_start<A: CheckableActor>(universe: &mut Universe<A>, run: &Run) -> Option<usize> {
+    let mut steps = Steps::new(universe.actors().len());
+    let (mut state, _) =
+        steps.starts(universe).into_iter().find(|(_, cuts)| *cuts == run.starts)?;
+    // Each state on the way, with the steps that would change it, and the step that is taken.
+    let mut passed = Vec::new();
+    for taken in &run.steps {
+        let possible = steps.next(universe, &state);
+        let after = possible.iter().find(|(step, _)| step == taken).map(|(_, after)| *after);
+        let possible: Vec<RunStep> = possible.into_iter().map(|(step, _)| step).collect();
+        passed.push((state.clone(), possible, taken));
+        state[taken.actor] = after.unwrap_or(state[taken.actor]);
+    }
+    let start = passed.iter().position(|(earlier, ..)| *earlier == state)?;
+    let cycle = &passed[start..];
+    let is_fair = |step: &&RunStep| step.cut.is_none() && step.stimulus != Stimulus::Crash;
+    let is_owed = |step: &RunStep| {
+        cycle.iter().all(|(_, possible, taken)| possible.contains(step) && *taken != step)
+    };
+    (!cycle[0].1.iter().filter(is_fair).any(is_owed)).then_some(start)
 }
 
 impl<A: CheckableActor> Builder<'_, A> {
@@ -108,6 +133,42 @@ impl<A: CheckableActor> Builder<'_, A> {
             edges.push((action, to as u32));
         }
         edges
+    }
+
+    fn lasso(&mut self, graph: &Graph, trap: &Trap) -> Lasso {
+        let step = |(action, _): (Action, u32)| {
+            let (actor, stimulus) = self.actions[action as usize];
+            RunStep { actor, stimulus, cut: None }
+        };
+        let mut cycle: Vec<RunStep> = trap.cycle(graph).into_iter().map(step).collect();
+        if cycle.is_empty() {
+            cycle = self.idle_steps(trap.states[0]);
+        }
+        Lasso { stem: self.run_to(trap.states[0]), cycle, states: trap.states.len() }
+    }
+
+    /// Returns what goes on in a state that no fair step changes: each timer runs out, and what it sends arrives.
+    fn idle_steps(&mut self, state: u32) -> Vec<RunStep> {
+        let all = self.states[state as usize].iter().enumerate();
+        let cores: Vec<CoreId> =
+            all.map(|(actor, id)| self.steps.local_states().get(actor, *id).core).collect();
+        let mut steps = Vec::new();
+        for (actor, core) in cores.iter().enumerate() {
+            let own = self.universe.own_stimuli(actor, *core).into_iter();
+            let timers = own.filter(|stimulus| matches!(stimulus, Stimulus::Fire(_)));
+            let mut due: VecDeque<_> = timers.map(|timer| (actor, timer)).collect();
+            while let Some((actor, stimulus)) = due.pop_front() {
+                let step = RunStep { actor, stimulus, cut: None };
+                if steps.contains(&step) {
+                    continue;
+                }
+                steps.push(step);
+                let whole = self.universe.outcomes(actor, cores[actor], stimulus).pop();
+                let sent = whole.iter().flat_map(|outcome| self.universe.members(outcome.sent));
+                due.extend(sent.map(|it| (self.universe.message(*it).1, Stimulus::Hear(*it))));
+            }
+        }
+        steps
     }
 
     fn run_to(&self, mut state: u32) -> Run {

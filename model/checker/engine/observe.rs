@@ -88,6 +88,17 @@ pub trait Observer<A: Actor> {
         storage: Option<&A::Storage>,
     ) -> Vec<Self::Fact>;
 
+    /// Like [`core`](Self::core), for an observer that also looks at the timers that are set.
+    fn core_with_timers(
+        &self,
+        actor: usize,
+        state: Option<&A::State>,
+        storage: Option<&A::Storage>,
+        _timers: &[A::Timer],
+    ) -> Vec<Self::Fact> {
+        self.core(actor, state, storage)
+    }
+
     /// Returns the facts of a sent message. The facts of a message do not depend on when the actor sent the message.
     fn message(&self, from: usize, to: usize, message: &A::Msg) -> Vec<Self::Fact>;
 
@@ -252,7 +263,8 @@ impl<A: CheckableActor, O: Observer<A>> Monitor<A, O> {
             return *known;
         }
         let (state, storage) = universe.view(actor, core);
-        let facts = self.observer.core(actor, state, storage);
+        let timers: Vec<A::Timer> = universe.timers(actor, core).cloned().collect();
+        let facts = self.observer.core_with_timers(actor, state, storage, &timers);
         let facts = self.number(facts);
         self.cores.insert((actor, core), facts);
         facts

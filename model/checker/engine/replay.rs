@@ -27,7 +27,7 @@ pub struct Replayed<A: Actor> {
     saves: Vec<A::Storage>,
     /// The number of saves that the actor had made when it last started.
     old_saves: usize,
-    timers: Vec<A::Timer>,
+    pub timers: Vec<A::Timer>,
 }
 
 impl<A: Actor> Replayed<A> {

@@ -33,6 +33,13 @@ pub struct Run {
     pub steps: Vec<RunStep>,
 }
 
+impl Run {
+    /// Returns this run, followed by more steps.
+    pub fn then(&self, more: &[RunStep]) -> Run {
+        Run { starts: self.starts.clone(), steps: [&self.steps, more].concat() }
+    }
+}
+
 impl LocalConfiguration {
     /// Creates a local configuration with this core, and without any sent messages.
     pub fn silent(core: CoreId, actors: usize) -> Self {

@@ -25,10 +25,10 @@ function stepTo(step) {
   showStep(step);
 }
 
-// Takes the next step now, and the others one by one. At the end of the run it begins again.
+// Takes the next step now, and the others one by one. At the end of the run it begins again, or repeats its loop.
 function play() {
-  const step = selected() < lastStep() ? selected() + 1 : 0;
-  playing = step < lastStep() ? setTimeout(play, pace(step)) : null;
+  const step = selected() < lastStep() ? selected() + 1 : story.cycle ?? 0;
+  playing = step < lastStep() || story.cycle ? setTimeout(play, pace(step)) : null;
   showStep(step);
 }
 

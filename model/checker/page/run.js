@@ -93,13 +93,16 @@ function drawRun(story, until, selected, acts, select) {
     const broken = violations(story, frame);
     const before = step ? violations(story, story.frames[step - 1]).map((it) => it.property.name) : [];
     const news = broken.filter((it) => !before.includes(it.property.name));
-    return h('li', { class: step === selected ? 'here' : step > selected ? 'later' : null },
+    const kinds = [step === selected && 'here', step > selected && 'later', step >= story.cycle && 'cycle'];
+    return h('li', { class: kinds.filter(Boolean).join(' ') || null },
       h('button', {
         type: 'button', class: 'what', 'aria-current': step === selected ? 'step' : null, id: `step-${step}`,
         onclick: () => select(step),
       }, step ? `${step}. ` : '', words(frame.event || 'The start'), frame.at == null ? null : h('small', {}, ` ${(frame.at - story.frames[0].at).toFixed(3)} s`)),
       step <= selected && [...frame.saved, ...sentLines(story, frame)].map((line) => h('span', { class: 'effect' }, words(line))),
       step === acts ? h('span', { class: 'broken' }, '⚑ here the fault acts') : null,
+      step === story.cycle ? h('span', { class: 'broken' }, '↻ the loop begins') : null,
+      story.cycle && step === story.frames.length - 1 ? h('span', { class: 'broken' }, `↻ and again from step ${story.cycle}, for ever`) : null,
       news.map((it) => h('span', { class: 'broken' }, `✗ violated: ${it.property.name}`)));
   });
   // A lane is narrow: above it, 'Paxos Server 0' is 'PS0'.

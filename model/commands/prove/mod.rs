@@ -283,8 +283,9 @@ fn conclude(shown: &[Shown], elapsed: Duration) {
     let lemmas = all.iter().flat_map(|it| &it.limit.lemmas);
     show_results(lemmas.filter(|lemma| lemma.is_theorem).map(|lemma| &lemma.named));
     say(paragraph(
-        "All this is proved of the specification, which synod prove --spec prints. For agreement, synod \
-         check --refinement shows that the code takes only its steps, crashes included, within bounds.",
+        "All this is proved of the specification, which synod prove --spec prints. Within bounds, synod \
+         check --refinement shows that the code takes only the steps of agreement and of reads, crashes included, \
+         and synod check --progress that it does what the proof of progress assumes.",
     ));
 }
 

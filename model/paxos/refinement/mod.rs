@@ -19,6 +19,8 @@
 //! true, because of how the checks interpret promises. The checks evaluate even those parts of the invariant that are
 //! always true.
 //!
+//! In systems with reads, the module `reads` explains their steps in the same way.
+//!
 //! # With decision diagrams
 //!
 //! Decision diagrams contain states, but do not distinguish steps. Most guards depend only on the messages of actors
@@ -44,15 +46,18 @@
 //! The last guard in the table compares what an acceptor does with its own earlier promises, so this guard is judged
 //! separately for each step of each acceptor.
 
+mod reads;
 mod view;
 
 use std::sync::LazyLock;
 
+pub use self::reads::READ_STEPS;
 use self::view::{PromisePage, View};
 use super::facts::Topic::{self, Cast, Learned, Page, Pledged, Proposed, Submitted, Told};
 use super::facts::{Fact, Facts};
 use super::properties::Find::{self, InEachActor, InStates, InSteps};
 use super::properties::{Kind, Property, StepSeen};
+use super::system::System;
 use crate::model::checker::engine::observe::Judged;
 use crate::paxos::{Members, Vote};
 use crate::proof::logic::{Element, Formula, Valuation, Var};
@@ -100,6 +105,12 @@ pub static STEPS: [Property; 4] = [
     always("acceptors promise as specified", &[Page, Told], InSteps(promises)),
     always("leaders learn as specified", &[Told, Learned], InSteps(learned)),
 ];
+
+/// Returns the properties of the steps of a system.
+pub fn steps_of(system: &System) -> impl Iterator<Item = &'static Property> + use<> {
+    let has_reads = system.bounds.reads() > 0;
+    STEPS.iter().chain(READ_STEPS.iter().filter(move |_| has_reads))
+}
 
 /// The only property of acceptors' steps that can be judged for each acceptor separately.
 pub static ALONE: Property =
@@ -189,8 +200,19 @@ fn unexplained(
     known: &Known,
     counts: impl Fn(&str) -> bool,
 ) -> Option<String> {
+    unexplained_in(&PAXOS, view, actions, known, counts)
+}
+
+/// Like [`unexplained`], for the actions of any specification.
+fn unexplained_in(
+    specification: &Specification,
+    view: &View,
+    actions: &[&str],
+    known: &Known,
+    counts: impl Fn(&str) -> bool,
+) -> Option<String> {
     let mut why = Vec::new();
-    for action in actions.iter().filter_map(|name| PAXOS.action(name)) {
+    for action in actions.iter().filter_map(|name| specification.action(name)) {
         let guards = action.guards.iter().map(|guard| &guard.named);
         let guards: Vec<_> = guards.filter(|named| counts(named.name)).collect();
         let all = guards.iter().map(|named| named.formula.clone()).collect();

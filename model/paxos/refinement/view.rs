@@ -7,6 +7,7 @@ use crate::paxos::{
     AcceptorId, AcceptorSet, Ballot, Decree, Instance, MAX_ACCEPTORS, Members, Vote,
 };
 use crate::proof::logic::{Element, Relation, Sort, Structure, Valuation, Var, values_in_words};
+use crate::proof::reads::READ;
 use crate::proof::spec::vocabulary::*;
 
 /// A structure that represents a state of the specification, together with the meaning of the structure's elements.
@@ -67,13 +68,28 @@ impl View {
             (BALLOT, ballots.len() as Element),
             (INSTANCE, instances.len() as Element),
             (VALUE, decrees.len() as Element),
+            (READ, 1),
         ]);
         let mut view = View { structure, ballots, instances, decrees };
         view.relate_quorums(&MEMBER1, &phase1);
         view.relate_quorums(&MEMBER2, &phase2);
-        view.relate_ballots();
+        view.relate_order(BALLOT, &BELOW);
         facts.iter().for_each(|fact| view.relate(fact));
         view
+    }
+
+    /// Like [`of`](Self::of), with the order of instances, which only reads need.
+    pub(super) fn with_order(members: &Members, facts: &Facts, others: &Facts) -> Self {
+        let mut view = View::of(members, facts, others);
+        view.relate_order(INSTANCE, &EARLIER);
+        view
+    }
+
+    /// Lets all instances before this one count as learned. A snapshot does not tell with which values.
+    pub(super) fn relate_prefix(&mut self, end: Instance) {
+        for instance in 0..self.instances.partition_point(|instance| *instance < end) {
+            self.structure.insert(&LEARNED, vec![instance as Element, self.value(&Decree::Noop)]);
+        }
     }
 
     fn relate_quorums(&mut self, member: &'static Relation, quorums: &[AcceptorSet]) {
@@ -84,10 +100,10 @@ impl View {
         }
     }
 
-    fn relate_ballots(&mut self) {
-        for high in self.structure.elements(BALLOT) {
+    fn relate_order(&mut self, sort: Sort, order: &'static Relation) {
+        for high in self.structure.elements(sort) {
             for low in 0..high {
-                self.structure.insert(&BELOW, vec![low, high]);
+                self.structure.insert(order, vec![low, high]);
             }
         }
     }
@@ -234,8 +250,20 @@ fn things<'f>(
     for fact in facts {
         let votes = match fact {
             Fact::Proposed(vote) | Fact::SaidVoted(_, vote) => std::slice::from_ref(vote),
-            Fact::Pledged(_, ballot) => {
+            Fact::Pledged(_, ballot) | Fact::Confirmed(_, ballot, _) => {
                 ballots.insert(*ballot);
+                continue;
+            }
+            Fact::Polled(_, ballot, _, index) => {
+                ballots.insert(*ballot);
+                instances.insert(*index);
+                continue;
+            }
+            Fact::Read(_, end)
+            | Fact::PassedOn(_, end)
+            | Fact::Cleared(_, end)
+            | Fact::Reached(_, end, _) => {
+                instances.insert(*end);
                 continue;
             }
             Fact::Page(_, ballot, _, _, votes) => {

@@ -300,7 +300,7 @@ pub(super) static SNAPSHOTS: [System; 4] = [
             ..TWO_TRIMMED
         },
         also: &["a command is chosen", "an acceptor trims"],
-        states: 455_384,
+        states: 396_344,
         ..SYSTEM
     },
     System {

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`steps`] | each step of an actor, against the model's properties and the proved specification |
 //! | [`messages`], [`trimming`] | an actor hears only what was sent, and the log is trimmed only below enough snapshots |
+//! | [`delivery`] | what an actor sends again and again is heard, as the proof of progress assumes |
 //! | [`turns`] | a role keeps its invariants and bounds, and rests when it has nothing to do |
 //! | [`states`] | an actor takes nothing back, and its state machine follows from its log |
 //! | [`disks`], [`files`] | a role that starts from a copy of its disk finds all that it relies on, old files go, and damaged ones are not offered |
@@ -18,6 +19,7 @@
 
 pub mod answers;
 pub mod convergence;
+pub mod delivery;
 pub mod disks;
 pub mod elections;
 pub mod files;
@@ -40,6 +42,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 
+use self::delivery::DeliveryChecker;
 use self::disks::DiskChecker;
 use self::elections::ElectionChecker;
 use self::files::FileChecker;
@@ -79,6 +82,7 @@ pub struct Checkers {
     pub expectations: Expectations,
     pub steps: StepChecker,
     pub messages: MessageChecker,
+    pub delivery: DeliveryChecker,
     pub turns: TurnChecker,
     pub states: StateChecker,
     pub disks: DiskChecker,
@@ -104,6 +108,7 @@ impl Checkers {
         Ok(Checkers {
             steps: StepChecker::new(founders, &cluster.past, cases),
             messages: MessageChecker::new(cluster),
+            delivery: DeliveryChecker::default(),
             turns: TurnChecker::new(cluster, expectations.largest_command),
             states: StateChecker::default(),
             disks: DiskChecker::new(cluster, random),
@@ -134,6 +139,7 @@ impl Checkers {
         }
         quota?;
         self.messages.check_turn(cluster, turn)?;
+        self.delivery.observe(turn, cluster.now());
         self.turns.check(cluster, turn)?;
         self.elections.check(cluster, turn)?;
         self.waste.check_turn(cluster, turn)?;

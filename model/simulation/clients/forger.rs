@@ -31,7 +31,10 @@ pub struct Forger {
 
 impl Forger {
     pub(super) fn new(cluster: &mut Cluster, random: Rng) -> Self {
-        Forger { socket: cluster.connect(Holder::Writer), random, sends_at: Time::ZERO }
+        // Whoever has an issued certificate may do all that a member may.
+        let holder =
+            if cluster.settings.has_certificates { Holder::Forger } else { Holder::Writer };
+        Forger { socket: cluster.connect(holder), random, sends_at: Time::ZERO }
     }
 
     /// Sends a message if that is due, and returns the time of the next turn. `end` is the end of the log.

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
 
+use super::certificates::SimulatedCertificates;
 use super::environment::VirtualClock;
 use super::keys::{Holder, KeyFile, tenant_quota};
 use super::quic::QuicState;
@@ -97,14 +98,17 @@ pub struct Topology {
     /// The maximum size of a sent datagram, in bytes.
     datagram: usize,
     pub places: Arc<BTreeMap<Party, Place>>,
-    /// The place of each configured address.
+    /// The place of each configured address. If two roles share one, it is that of the first.
     addresses: Arc<BTreeMap<Address, Place>>,
+    /// For each role, the place of its address.
+    sockets: Arc<[Place]>,
     /// The places of roles on machines that are off.
     off: Arc<Mutex<BTreeSet<Place>>>,
     pub(super) fault: Option<ShellFault>,
     pub(super) has_keys: bool,
     /// See [`Settings::encrypted_from`](super::settings::Settings::encrypted_from).
     pub(super) encrypted_from: Option<u8>,
+    has_certificates: bool,
     quota: Arc<Quota>,
     /// The number of times that half of the key files have changed.
     pub(super) key_steps: u8,
@@ -120,14 +124,19 @@ impl Topology {
         fault: Option<ShellFault>,
     ) -> Self {
         let is_too_large = fault == Some(ShellFault::FragmentsNeeded);
+        let mut addresses = BTreeMap::new();
+        let each = config.parties().zip(0..);
+        let sockets = each.map(|((_, at), place)| *addresses.entry(at.clone()).or_insert(place));
         Topology {
+            sockets: sockets.collect(),
             datagram: if is_too_large { MAX_DATAGRAM } else { config.path() },
             places: Arc::new(config.parties().map(|(party, _)| party).zip(0..).collect()),
-            addresses: Arc::new(config.parties().map(|(_, at)| at.clone()).zip(0..).collect()),
+            addresses: Arc::new(addresses),
             off: Arc::default(),
             fault,
             has_keys,
             encrypted_from: None,
+            has_certificates: false,
             quota: Arc::new(tenant_quota(quota)),
             key_steps: 0,
             opened: Arc::default(),
@@ -141,7 +150,23 @@ impl Topology {
         fault: Option<ShellFault>,
     ) -> Self {
         let plain = Topology::new(config, settings.has_keys, settings.quota, fault);
-        Topology { encrypted_from: settings.encrypted_from, ..plain }
+        let Settings { encrypted_from, has_certificates, .. } = *settings;
+        Topology { encrypted_from, has_certificates, ..plain }
+    }
+
+    /// Returns the place whose address the party at this place has.
+    pub(super) fn socket_of(&self, place: Place) -> Place {
+        self.sockets.get(place).copied().unwrap_or(place)
+    }
+
+    /// Returns the keys of a new socket, which are empty unless it has a certificate.
+    fn keyring(&self, holder: Holder, name: &str) -> Keyring {
+        if !self.has_certificates || holder == Holder::Nobody {
+            return Keyring::default();
+        }
+        let admits_all = self.fault == Some(ShellFault::AnyCertificate);
+        let certificates = SimulatedCertificates::new(name, holder != Holder::Forger, admits_all);
+        certificates.map_or_else(Keyring::default, |own| Keyring::certified(Arc::new(own)))
     }
 
     /// Returns the same network for a machine that also knows each address by its [`alias`].
@@ -179,7 +204,14 @@ struct Inner {
     clock: VirtualClock,
     topology: Topology,
     holder: Holder,
-    /// A number that no other endpoint of the cluster has.
+    port: Arc<Port>,
+    boxes: Mutex<Boxes>,
+}
+
+/// What the two roles of a member have in common if they share a port.
+#[derive(Debug)]
+struct Port {
+    /// A number that no other port of the cluster has.
     number: u64,
     keyring: Arc<Keyring>,
     authenticator: Authenticator,
@@ -187,7 +219,6 @@ struct Inner {
     quic_state: Mutex<QuicState>,
     /// The beginning of the run, as the connections see it.
     origin: Instant,
-    boxes: Mutex<Boxes>,
 }
 
 #[derive(Debug, Default)]
@@ -225,12 +256,9 @@ impl Endpoint {
         role: Option<String>,
     ) -> Self {
         let number = topology.opened.fetch_add(1, Ordering::Relaxed);
-        let keyring = Arc::new(Keyring::default());
-        let boxes = Boxes { book: BTreeMap::clone(&topology.places), ..Boxes::default() };
-        let endpoint = Endpoint(Arc::new(Inner {
-            clock: clock.clone(),
-            topology: topology.clone(),
-            holder,
+        let name = role.clone().unwrap_or_else(|| number.to_string());
+        let keyring = Arc::new(topology.keyring(holder, &name));
+        let port = Port {
             number,
             authenticator: Authenticator::new(
                 Arc::clone(&keyring),
@@ -247,16 +275,28 @@ impl Endpoint {
             quic_state: Mutex::default(),
             origin: Instant::now(),
             keyring,
-            boxes: Mutex::new(boxes),
-        }));
+        };
+        let endpoint = Endpoint::at(Arc::new(port), clock, topology, holder);
         endpoint.read_keys(topology.key_steps);
         endpoint
     }
 
+    fn at(port: Arc<Port>, clock: &VirtualClock, topology: &Topology, holder: Holder) -> Self {
+        let boxes = Boxes { book: BTreeMap::clone(&topology.places), ..Boxes::default() };
+        let (clock, topology) = (clock.clone(), topology.clone());
+        Endpoint(Arc::new(Inner { clock, topology, holder, port, boxes: Mutex::new(boxes) }))
+    }
+
+    /// Returns the endpoint of the member's other role, at the same port.
+    pub(super) fn share(&self, clock: &VirtualClock) -> Self {
+        Endpoint::at(Arc::clone(&self.0.port), clock, &self.0.topology, self.0.holder)
+    }
+
     /// Takes the keys that the endpoint has after this number of steps. Every second endpoint is one step ahead.
     pub(super) fn read_keys(&self, steps: u8) {
-        let Inner { topology, holder, number, keyring, .. } = &*self.0;
-        if topology.has_keys {
+        let Inner { topology, holder, port, .. } = &*self.0;
+        let Port { number, keyring, .. } = &**port;
+        if topology.has_keys && keyring.certificates().is_none() {
             let file = KeyFile((steps + (number % 2) as u8) / 2);
             keyring.set(holder.keys(file, &topology.quota, topology.encrypted_from));
         }
@@ -267,24 +307,24 @@ impl Endpoint {
     }
 
     pub(super) fn quic(&self) -> &Quic {
-        &self.0.quic
+        &self.0.port.quic
     }
 
     pub(super) fn quic_state(&self) -> MutexGuard<'_, QuicState> {
-        self.0.quic_state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.port.quic_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Converts a time of the run for the connections.
     pub(super) fn instant(&self, time: Duration) -> Instant {
-        self.0.origin + time
+        self.0.port.origin + time
     }
 
     pub(super) fn on_connected(&self, peer: SocketAddr) {
-        self.0.authenticator.forget(peer);
+        self.0.port.authenticator.forget(peer);
     }
 
     pub(super) fn invariants(&self) -> Invariants {
-        self.0.quic.if_started(|connections| connections.invariants()).unwrap_or(Ok(()))
+        self.0.port.quic.if_started(|connections| connections.invariants()).unwrap_or(Ok(()))
     }
 
     /// Takes all datagrams that this party has sent since the last call.
@@ -314,7 +354,7 @@ impl Endpoint {
     /// Returns a datagram without its tag, unless it is forged or replayed.
     pub fn open(&self, datagram: Datagram) -> Option<Datagram> {
         if self.0.topology.has_keys {
-            self.0.authenticator.open(datagram.from, &datagram.bytes).ok()
+            self.0.port.authenticator.open(datagram.from, &datagram.bytes).ok()
         } else {
             Some(datagram)
         }
@@ -370,11 +410,12 @@ impl Endpoint {
         frame: &[u8],
         ticket: Option<Ticket>,
     ) -> io::Result<()> {
+        let to = self.0.topology.socket_of(to);
         let addressee = match asker {
             Some(_) => Addressee::Asker(address(to).into()),
             None => Addressee::Member(address(to).into()),
         };
-        if !self.0.quic.carries(addressee) {
+        if !self.0.port.quic.carries(addressee) {
             return self.send_plain(to, asker, frame);
         }
         let mut boxes = self.boxes();
@@ -387,11 +428,12 @@ impl Endpoint {
     }
 
     fn send_plain(&self, to: Place, asker: Option<SocketAddr>, frame: &[u8]) -> io::Result<()> {
-        let Inner { clock, topology, authenticator, .. } = &*self.0;
+        let Inner { clock, topology, port, .. } = &*self.0;
+        let authenticator = &port.authenticator;
         let mut boxes = self.boxes();
         self.make_room(&mut boxes, to)?;
         let at = clock.elapsed();
-        let key = authenticator.key_for(asker, self.0.quic.is_started())?;
+        let key = authenticator.key_for(asker, self.0.port.quic.is_started())?;
         if frame.len() <= room(key, topology.datagram) {
             boxes.sent.push(Sent::plain(at, to, authenticator.seal(key, frame).into_owned()));
             return Ok(());
@@ -416,7 +458,7 @@ impl Endpoint {
     /// Sends a frame to the other role of the same member. It is a datagram on loopback, unless that could be refused.
     pub(super) fn send_to_neighbour(&self, to: Place, frame: &[u8]) -> io::Result<()> {
         let frame = self.with_faults(frame);
-        if self.0.topology.encrypted_from.is_none() && !self.0.quic.dials() {
+        if self.0.topology.encrypted_from.is_none() && !self.0.port.quic.dials() {
             return self.send_plain(to, None, &frame);
         }
         let at = self.0.clock.elapsed();
@@ -440,7 +482,8 @@ impl Endpoint {
     }
 
     fn place(&self, of: Party) -> io::Result<Place> {
-        self.boxes().book.get(&of).copied().ok_or(io::ErrorKind::NotFound.into())
+        let place = self.boxes().book.get(&of).copied().ok_or(io::ErrorKind::NotFound)?;
+        Ok(self.0.topology.socket_of(place))
     }
 
     pub fn knows_place(&self, place: Place) -> bool {
@@ -497,11 +540,11 @@ impl Transport for Endpoint {
             Party::Client => SocketAddrV4::from(to),
             member => address(self.place(member).ok()?),
         };
-        self.0.quic.round_trip(self.0.quic.addressee(Party::of(to), at.into()))
+        self.0.port.quic.round_trip(self.0.port.quic.addressee(Party::of(to), at.into()))
     }
 
     fn set_versions(&self, in_use: u8, newest: u8) {
-        self.0.quic.set_versions(in_use, newest);
+        self.0.port.quic.set_versions(in_use, newest);
     }
 
     fn network(&self) -> udp::Network {
@@ -531,13 +574,13 @@ impl Link for Endpoint {
     }
 
     fn quic(&self) -> Option<&Quic> {
-        Some(&self.0.quic)
+        Some(&self.0.port.quic)
     }
 
     fn handshake_wait(&self, member: Party) -> Option<Duration> {
         let place = self.place(member).ok()?;
         let now = self.instant(self.0.clock.elapsed());
-        self.0.quic.if_started(|it| it.handshake_wait(address(place).into(), now))?
+        self.0.port.quic.if_started(|it| it.handshake_wait(address(place).into(), now))?
     }
 
     /// An intruder ignores what its key allows.

@@ -6,7 +6,7 @@ use fastrand::Rng;
 
 use super::Variant;
 use super::disk::Disk;
-use super::endpoint::Topology;
+use super::endpoint::{Endpoint, Topology};
 use super::environment::{Disks, Time, VirtualClock, environment};
 use super::exit::Exit;
 use super::past::Past;
@@ -248,8 +248,14 @@ impl Member {
         let mut prepared = prepared.collect::<Result<Vec<_>, _>>()?;
         Prepared::together(prepared.iter_mut().map(|prepared| &mut prepared.role).collect());
         let config = self.joins_with.as_ref().unwrap_or(launch.config);
+        let mut shared: Option<Endpoint> = None;
         for (role, prepared) in self.roles.iter_mut().zip(prepared) {
-            role.run(prepared.role, launch, config, self.software.protocol)?;
+            let endpoint = match &shared {
+                Some(first) => first.share(&role.clock),
+                None => Endpoint::of_role(&role.clock, launch.topology, prepared.role.me.name()),
+            };
+            shared = launch.settings.has_one_port.then(|| endpoint.clone());
+            role.run(prepared.role, endpoint, launch, config, self.software.protocol)?;
         }
         Ok(())
     }

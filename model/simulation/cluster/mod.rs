@@ -7,6 +7,7 @@
 //! product's only switch for a fault drops datagrams: `Conditions::losses`, or `synod node --faults`.
 
 mod agenda;
+mod certificates;
 pub mod disk;
 pub mod endpoint;
 pub mod environment;
@@ -30,6 +31,7 @@ pub mod watched;
 
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -57,6 +59,7 @@ use crate::config::{BEGINS, ClusterConfig, ConfigError};
 use crate::env::folder::Folder;
 use crate::model::lab::chaos::plan::File;
 use crate::net::quic::{has_long_header, is_packet};
+use crate::net::udp::shared::take_leaders_frames;
 use crate::paxos::{AnyStateMachine, leader};
 use crate::wire::authenticator::untagged;
 use crate::wire::datagram::Datagram;
@@ -217,7 +220,7 @@ impl Cluster {
             self.now = at;
             match due {
                 Due::Arrival(place, datagram) => self.deliver(place, datagram),
-                Due::LocalFrame(place, frame) => self.deliver_frame(place, frame),
+                Due::LocalFrame(place, frame) => self.deliver_to_role(place, frame),
                 Due::QuicFrame(place, endpoint, sent) => self.send_by_quic(place, &endpoint, *sent),
                 Due::QuicTimer(place) => self.run_quic_timers(place),
                 Due::Close(place, endpoint) => self.close_connections(place, &endpoint),
@@ -303,7 +306,7 @@ impl Cluster {
             match sent.by {
                 Carriage::Plain => self.transmit(from, sent.to, sent.bytes, at),
                 Carriage::Memory => {
-                    let frame = Datagram::new(address(from).into(), sent.bytes);
+                    let frame = Datagram::new(self.address_of(from), sent.bytes);
                     self.agenda.add(at + LOOPBACK_DELAY, Due::LocalFrame(sent.to, frame));
                 }
                 Carriage::Quic(..) => {
@@ -333,9 +336,13 @@ impl Cluster {
             if self.links.corrupt(&mut copy) && is_handshake {
                 continue;
             }
-            let datagram = Datagram::new(address(from).into(), copy);
+            let datagram = Datagram::new(self.address_of(from), copy);
             self.agenda.add(leaves_at + delay, Due::Arrival(to, datagram));
         }
+    }
+
+    fn address_of(&self, place: Place) -> SocketAddr {
+        address(self.topology.socket_of(place)).into()
     }
 
     fn machine_at(&self, place: Place) -> usize {
@@ -363,14 +370,31 @@ impl Cluster {
         } else if let Some(running) = &self.role_at(place).running
             && let Some(frame) = running.endpoint.open(datagram)
         {
-            self.deliver_to_role(place, frame);
+            self.deliver_to_port(place, frame);
+        }
+    }
+
+    /// Gives a frame to the role at this place. If two roles share the port, the product decides who gets it.
+    fn deliver_to_port(&mut self, place: Place, frame: Datagram) {
+        let roles = &self.members[self.member_at(place)].roles;
+        let ([leader, acceptor], true) = (&roles[..], self.settings.has_one_port) else {
+            return self.deliver_to_role(place, frame);
+        };
+        let (leader, acceptor) = (leader.place, acceptor.place);
+        let mut of_acceptor = vec![frame];
+        let mut of_leader = take_leaders_frames(&mut of_acceptor, 0);
+        if self.variant.fault == Some(ShellFault::GossipUndivided) && !of_acceptor.is_empty() {
+            of_leader.clear();
+        }
+        for (place, frames) in [(leader, of_leader), (acceptor, of_acceptor)] {
+            frames.into_iter().for_each(|frame| self.deliver_to_role(place, frame));
         }
     }
 
     /// Delivers a frame whose sender's key has been checked.
     fn deliver_frame(&mut self, place: Place, frame: Datagram) {
         if self.is_role(place) {
-            self.deliver_to_role(place, frame);
+            self.deliver_to_port(place, frame);
         } else {
             self.deliver_to_client(place, Arrival::Frame(frame));
         }

@@ -121,9 +121,15 @@ impl Role {
         let timing = actor.timing().clone();
         let is_copied = self.kind == RoleKind::Acceptor
             || settings.program.can_be_copied() && !settings.buggify.has(Site::ShortSlices);
+        let mut role = actor.role().clone();
+        if settings.is_patient
+            && let crate::paxos::Role::Leader(leader) = &mut role
+        {
+            Arc::make_mut(&mut leader.setup).limits.patience = u32::MAX;
+        }
         Watched {
             id,
-            node: Node::with_rulebook(actor.role().clone(), Saving::Changes, timing, variant.rules),
+            node: Node::with_rulebook(role, Saving::Changes, timing, variant.rules),
             fault: variant.fault,
             log: StepLog::new(variant.level, variant.fault),
             is_copied,
@@ -135,6 +141,7 @@ impl Role {
     pub(super) fn run(
         &mut self,
         prepared: Prepared<Node, DiskJournal>,
+        endpoint: Endpoint,
         launch: &Launch<'_>,
         config: &ClusterConfig,
         protocol: u8,
@@ -143,7 +150,6 @@ impl Role {
         let Prepared { mut me, actor, storage, journal, mut recorder, neighbour, mut services } =
             prepared;
         let fault = variant.fault;
-        let endpoint = Endpoint::of_role(&self.clock, launch.topology, me.name());
         if settings.records {
             recorder = Recorder::begin(&self.environment, Path::new(RECORDINGS), &me, MOST)
                 .map_err(Stop::Journal)?;

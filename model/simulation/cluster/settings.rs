@@ -36,6 +36,12 @@ pub struct Settings {
     pub has_keys: bool,
     /// The first generation of keys that is encrypted. With 0, all traffic is; with 1, all after the first rotation.
     pub encrypted_from: Option<u8>,
+    /// True if certificates take the place of keys, which must be encrypted from the start.
+    pub has_certificates: bool,
+    /// True if the leader and the acceptor of a member share one port.
+    pub has_one_port: bool,
+    /// True if leaders never give up for lack of answers, as in the proof of progress.
+    pub is_patient: bool,
     /// The bytes that the [tenant](super::keys::Holder::Tenant) may store.
     pub quota: u64,
     /// True if the members record their steps.
@@ -143,7 +149,7 @@ impl Machine {
     pub const LEADER: Machine = Machine { has_acceptor: false, ..Machine::USUAL };
     pub const ACCEPTOR: Machine = Machine { has_leader: false, ..Machine::USUAL };
 
-    fn entry(&self, index: usize) -> FileMember {
+    fn entry(&self, index: usize, has_one_port: bool) -> FileMember {
         let number = index as u16 + 1;
         let prefix = match (self.has_leader, self.has_acceptor) {
             _ if self.is_spare => "spare",
@@ -154,7 +160,7 @@ impl Machine {
         FileMember {
             name: format!("{prefix}{number}"),
             leader: self.has_leader.then_some(7000 + number),
-            acceptor: self.has_acceptor.then_some(8000 + number),
+            acceptor: self.has_acceptor.then_some(if has_one_port { 7000 } else { 8000 } + number),
         }
     }
 
@@ -188,6 +194,9 @@ impl Settings {
             program: Program::Store,
             has_keys: false,
             encrypted_from: None,
+            has_certificates: false,
+            has_one_port: false,
+            is_patient: false,
             quota: u64::MAX,
             records: false,
             buggify: Buggify::NONE,
@@ -245,7 +254,8 @@ impl Settings {
     }
 
     fn file_of(&self, machines: &[Machine], quorums: Option<(usize, usize)>) -> File {
-        let members = machines.iter().enumerate().map(|(index, machine)| machine.entry(index));
+        let entry = |(index, machine): (usize, &Machine)| machine.entry(index, self.has_one_port);
+        let members = machines.iter().enumerate().map(entry);
         File { id: self.id, members: members.collect(), quorums, settings: self.tables() }
     }
 

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use super::traced::{Cause, TraceLevel, TracedStep};
 use crate::host::actor::HostedActor;
 use crate::membership::party::Party;
 use crate::model::simulation::mutants::ShellFault;
+use crate::model::simulation::repeatable::Repeatable;
 use crate::paxos::budget::Budget;
 use crate::paxos::{
     Ballot, Checks, Command, CommandRef, Decree, Instance, Invariants, Message, Node, PAXOS,
@@ -112,16 +114,38 @@ pub struct Traffic {
     pub sent: Vec<Message>,
     /// The leader that the actor has last asked to take over.
     pub successor: Option<Id>,
+    pub repeatable: Vec<Repetition>,
+}
+
+/// A message that must arrive if it is repeated.
+#[derive(Debug)]
+pub struct Repetition {
+    pub peer: Id,
+    /// False if the actor has sent it.
+    pub is_heard: bool,
+    pub epoch: u32,
+    pub kind: Repeatable,
+    pub instances: Range<Instance>,
+}
+
+impl Repetition {
+    fn of(own: Id, peer: Id, is_heard: bool, message: &Message) -> Option<Self> {
+        let is_leader = |id| matches!(Party::of(id), Party::Leader(_));
+        let (kind, instances) = Repeatable::of(message, is_leader(own) && is_leader(peer))?;
+        Some(Repetition { peer, is_heard, epoch: message.parts().0, kind, instances })
+    }
 }
 
 impl Traffic {
-    fn hear(&mut self, from: Id, message: &Message) {
+    fn hear(&mut self, own: Id, from: Id, message: &Message) {
+        self.repeatable.extend(Repetition::of(own, from, true, message));
         if Traffic::includes(message) {
             self.heard.push((from, message.clone()));
         }
     }
 
-    fn send(&mut self, to: Id, message: &Message) {
+    fn send(&mut self, own: Id, to: Id, message: &Message) {
+        self.repeatable.extend(Repetition::of(own, to, false, message));
         if Traffic::includes(message) && self.sent.last() != Some(message) {
             self.sent.push(message.clone());
         }
@@ -288,6 +312,11 @@ impl Watched {
         Some(lent.into_owned())
     }
 
+    fn sends(&self, kind: Repeatable, effect: &Effect<Message, Timer, (), Storage>) -> bool {
+        let Effect::Send(to, message) = effect else { return false };
+        Repetition::of(self.id, *to, false, message).is_some_and(|sent| sent.kind == kind)
+    }
+
     fn saw(
         &self,
         submitted: Vec<Command>,
@@ -326,13 +355,16 @@ impl Watched {
         self.log.with(|recorded| {
             for effect in effects.iter() {
                 if let Effect::Send(to, message) = effect {
-                    recorded.traffic.send(*to, message);
+                    recorded.traffic.send(self.id, *to, message);
                 }
             }
             let level = recorded.level;
             step.traced = cause.map(|cause| TracedStep::new(level, cause, state, &effects));
             recorded.add(step, state);
         });
+        if let Some(ShellFault::Withheld(kind)) = self.fault {
+            effects = effects.into_iter().filter(|effect| !self.sends(kind, effect)).collect();
+        }
         out.append(&mut effects);
     }
 }
@@ -421,7 +453,7 @@ impl HostedActor for Watched {
             Message::Request(command) => vec![command.clone()],
             _ => Vec::new(),
         };
-        self.log.with(|recorded| recorded.traffic.hear(src, &message));
+        self.log.with(|recorded| recorded.traffic.hear(self.id, src, &message));
         let heard = self.cause(|| Cause::Heard(Party::of(src), message.clone()));
         let in_model = self.step_as_in_model(state, src, &message);
         let mut effects = Out::new();

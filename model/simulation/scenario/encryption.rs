@@ -1,9 +1,11 @@
-//! Draws whether a cluster has QUIC, by its keys or by its version, and how fast its links are.
+//! Draws whether a cluster has QUIC, by its keys, its certificates or its version, and how fast its links are.
 
 use std::time::Duration;
 
 use fastrand::Rng;
 
+use crate::model::simulation::clients::Load;
+use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::settings::{Settings, Uplink};
 use crate::model::simulation::faults::fault::{Fault, Planned};
 use crate::model::simulation::random::{magnitude, one_of};
@@ -29,5 +31,15 @@ pub(super) fn draw(random: &mut Rng, cluster: &mut Settings, faults: &[Planned])
     if random.bool() {
         cluster.encrypted_from = None;
         cluster.id = cluster.id.with_first_version(FIRST_VERSION);
+    }
+}
+
+pub(super) fn draw_certificates(random: &mut Rng, cluster: &mut Settings, load: &Load) {
+    // A certificate allows all or nothing.
+    let needs_keys = matches!(load.intruder, Some(Holder::Tenant | Holder::Reader));
+    let is_encrypted = cluster.encrypted_from == Some(0) || cluster.begins_with_quic();
+    if is_encrypted && !needs_keys && random.bool() {
+        cluster.has_certificates = true;
+        cluster.encrypted_from = Some(0);
     }
 }

@@ -103,6 +103,9 @@ impl Scenario {
         };
         cluster.records &= cluster.past == 0 && !faults.iter().any(changes_files);
         encryption::draw(random, &mut cluster, &faults);
+        encryption::draw_certificates(random, &mut cluster, &load);
+        // synod-etcd's members have both.
+        cluster.has_one_port = one_in(random, if cluster.has_certificates { 2 } else { 6 });
         let queries = application.map(|application| Arc::clone(&application.queries));
         Scenario { seed, theme, cluster, load, faults, healed_at, queries }
     }
@@ -177,6 +180,8 @@ impl Scenario {
             ("keys", cluster.has_keys),
             ("encrypted keys", cluster.encrypted_from.is_some()),
             ("QUIC from the start, by the version", cluster.begins_with_quic()),
+            ("certificates in place of keys", cluster.has_certificates),
+            ("one port for both roles", cluster.has_one_port),
             ("links with a rate", cluster.network.uplink.is_some()),
             ("a quota that gets full", cluster.quota < u64::MAX),
             ("a store that gets full", cluster.store_limit.is_some()),

@@ -61,6 +61,19 @@ fn seed(key: &Key, side: Side) -> [u8; 32] {
     blake3::derive_key(context, &key.secret)
 }
 
+/// Returns the private key of Ed25519 with this seed, in PKCS #8.
+fn private_key(seed: [u8; 32]) -> Vec<u8> {
+    [&PKCS8_PREFIX[..], &seed].concat()
+}
+
+/// Returns the private and the public key of Ed25519 with this seed, in DER. The simulator makes certificates of them.
+#[cfg(feature = "full")]
+pub fn key_pair(seed: [u8; 32]) -> Option<(Vec<u8>, Vec<u8>)> {
+    let private = PrivatePkcs8KeyDer::from(private_key(seed));
+    let signer = provider().key_provider.load_private_key(private.into()).ok()?;
+    Some((private_key(seed), signer.public_key()?.to_vec()))
+}
+
 /// The TLS identities of the keys that are valid now.
 #[derive(Debug)]
 pub(super) struct Identities {
@@ -151,7 +164,7 @@ impl Identities {
         if pairs.len() > 2 * self.keyring.read().valid.len() {
             pairs.clear();
         }
-        let private = PrivatePkcs8KeyDer::from([&PKCS8_PREFIX[..], &own_seed].concat());
+        let private = PrivatePkcs8KeyDer::from(private_key(own_seed));
         let signer = self.provider.key_provider.load_private_key(private.into())?;
         let public = signer.public_key().ok_or(Error::General("no public key".to_owned()))?;
         let public = CertificateDer::from(public.to_vec());

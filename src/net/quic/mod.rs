@@ -40,10 +40,10 @@ use parking_lot::Mutex;
 
 pub use self::config::{MAX_PACKET, MIN_PACKET, Settings};
 pub use self::connections::Connections;
-#[cfg(feature = "full")]
-pub use self::ids::has_long_header;
 pub use self::ids::{is_initial, is_packet};
 pub use self::queue::{Ticket, Transit};
+#[cfg(feature = "full")]
+pub use self::{crypto::key_pair, ids::has_long_header};
 use crate::membership::party::Party;
 
 /// The first version of the protocol in which members dial each other, whatever their key says.

@@ -49,6 +49,17 @@ struct Waiting {
     wake_ups: usize,
 }
 
+/// Takes the leader's frames out of those from the index `first` on, and leaves the acceptor's. A frame that names no role,
+/// such as gossip, is for both.
+pub(crate) fn take_leaders_frames(frames: &mut Vec<Datagram>, first: usize) -> Vec<Datagram> {
+    let is_for_leader =
+        |frame: &mut Datagram| matches!(addressee(&frame.bytes), Some(Party::Leader(_)));
+    let mut taken: Vec<Datagram> = frames.extract_if(first.., is_for_leader).collect();
+    let is_for_both = |frame: &&Datagram| addressee(&frame.bytes) == Some(Party::Client);
+    taken.extend(frames.iter().skip(first).filter(is_for_both).cloned());
+    taken
+}
+
 impl Inlet {
     fn new() -> Self {
         Inlet {
@@ -62,14 +73,9 @@ impl Inlet {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the leader's frames out of those from the index `first` on. A frame that names no role, such as gossip, is
-    /// for both.
+    /// Queues the [leader's frames](take_leaders_frames) among those from the index `first` on.
     pub(super) fn divert(&self, frames: &mut Vec<Datagram>, first: usize) {
-        let is_for_leader =
-            |frame: &mut Datagram| matches!(addressee(&frame.bytes), Some(Party::Leader(_)));
-        let mut diverted: Vec<Datagram> = frames.extract_if(first.., is_for_leader).collect();
-        let is_for_both = |frame: &&Datagram| addressee(&frame.bytes) == Some(Party::Client);
-        diverted.extend(frames.iter().skip(first).filter(is_for_both).cloned());
+        let diverted = take_leaders_frames(frames, first);
         if diverted.is_empty() {
             return;
         }

@@ -156,7 +156,7 @@ impl Leader {
             return;
         }
         let Some(pages) = candidate.pages.get_mut(&acceptor) else { return };
-        if !pages.receive(from, next) {
+        if !(step.rules.takes_page)(pages, from, next) {
             return;
         }
         let before = learner.first_unchosen();
@@ -175,14 +175,22 @@ impl Leader {
     /// Continues a campaign after a new page has come, or after more decrees are known to be
     /// chosen.
     pub(crate) fn continue_campaign(&self, state: &mut State, step: &mut Step) {
-        if state.is_closed() {
-            return;
+        if let State { stance: Stance::Candidate(candidate), learner, .. } = state {
+            // Instances that are known to be chosen need no proposal.
+            candidate.adopted = candidate.adopted.split_off(&learner.first_unchosen());
         }
-        let State { stance: Stance::Candidate(candidate), learner, .. } = state else { return };
-        // Instances that are known to be chosen need no proposal.
-        candidate.adopted = candidate.adopted.split_off(&learner.first_unchosen());
-        candidate.count_complete(learner, step.rules);
-        self.become_primary(state, step);
+        self.count_promises(state, step);
+    }
+
+    /// Lets a candidate count the promises that have become complete, and become primary if they are enough.
+    #[inline]
+    pub(crate) fn count_promises(&self, state: &mut State, step: &mut Step) {
+        if !state.is_closed()
+            && let State { stance: Stance::Candidate(candidate), learner, .. } = state
+        {
+            candidate.count_complete(learner, step.rules);
+            self.become_primary(state, step);
+        }
     }
 
     /// Becomes primary once a quorum has promised the leader's ballot. In each instance that may
@@ -258,8 +266,8 @@ impl Leader {
         let promised = candidate.promised;
         let most = self.setup.limits.pages;
         for (acceptor, id) in self.acceptors().filter(|(a, _)| !promised.contains(*a)) {
-            let pages = candidate.pages.get_mut(&acceptor);
-            let lost = pages.map_or(Vec::new(), |pages| pages.on_timeout(first, learner, most));
+            let Some(pages) = candidate.pages.get_mut(&acceptor) else { continue };
+            let lost = (step.rules.asks_again)(pages, first, learner, most);
             for PageRequest { from, pages } in lost {
                 step.send(id, Message::Prepare { ballot, from, pages });
             }
@@ -330,11 +338,12 @@ impl Leader {
     /// If this leader is primary, asks one other leader to take over (Ongaro's dissertation on Raft, 3.10). It leads
     /// until it hears of that one's campaign. Otherwise the others would campaign too, while a slow disk holds it up.
     pub(crate) fn hand_over_to(&self, state: &mut State, successor: LeaderId, step: &mut Step) {
-        let Stance::Primary(Primary { ballot, .. }) = state.stance else { return };
+        let Stance::Primary(primary) = &mut state.stance else { return };
         let Some(to) = self.setup.members.leader(successor).filter(|_| successor != self.me) else {
             return;
         };
-        step.send(to, Message::Handover { ballot });
+        step.send(to, Message::Handover { ballot: primary.ballot });
+        primary.close = (step.rules.awaited_close)(primary.close);
         if (step.rules.resigns)() {
             self.step_down(state, Some(successor), step);
         }
@@ -352,7 +361,9 @@ impl Leader {
         let Stance::Primary(primary) = &state.stance else { return };
         let chosen = state.learner.first_unchosen();
         let heartbeat = Message::Heartbeat { ballot: primary.ballot, chosen };
-        step.broadcast(self.others(), &heartbeat);
+        if (step.rules.beats)(primary.open.first().is_none()) {
+            step.broadcast(self.others(), &heartbeat);
+        }
         if self.setup.has(Switch::AcceptorRepair) {
             let (ballot, chosen) = (primary.ballot, self.vouched(state, step.rules));
             self.send_to_acceptors(&Message::Heartbeat { ballot, chosen }, step);
@@ -387,7 +398,7 @@ impl Leader {
         state.failed = 0;
         self.restart_election_timer(state, step);
         self.announce_snapshot(state, src, step);
-        self.catch_up(state, src, chosen, step);
+        self.catch_up(state, src, (step.rules.catches_up_to)(chosen), step);
     }
 
     /// Stops proposing or campaigning, and redirects waiting clients to the new primary, if it is

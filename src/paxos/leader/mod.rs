@@ -9,6 +9,7 @@
 //! | [`pending`], [`command_queue`] | the requests that wait |
 //! | [`reads`], [`local_reads`] | reads without a log entry, at the primary and at any leader |
 //! | [`snapshot`] | snapshots, and the trimming of the log |
+//! | `inspection` | what the model checks need to see of the state |
 //!
 //! If an acceptor has missed decrees that are chosen, the primary proposes them again under its own
 //! ballot. It stops doing so once one of its own proposals has lost, so that its ballot never has
@@ -17,6 +18,8 @@
 pub mod command_queue;
 pub mod contact;
 pub mod election;
+#[cfg(feature = "check")]
+mod inspection;
 pub mod local_reads;
 pub mod pending;
 pub mod promise_pages;
@@ -436,7 +439,7 @@ impl Leader {
             (Err(reason), _) => Err(reason),
             (Ok(()), Stance::Candidate(Candidate { pending, .. }))
             | (Ok(()), Stance::Primary(Primary { pending, .. })) => {
-                pending.take(src, command, &state.executor, must_wait, &self.setup)
+                pending.take(src, command, &state.executor, must_wait, &self.setup, step.rules)
             }
         };
         match taken {
@@ -470,6 +473,7 @@ impl Leader {
         };
         let limits = &self.setup.limits;
         let reach = learner.first_unchosen().plus(limits.window).min(Instance(limits.instances));
+        let reach = (step.rules.proposes_until)(reach, primary.pending.waiting.len());
         let (bytes, mut room) = match self.setup.has(Switch::Blocks) {
             true => (
                 self.setup.block,
@@ -543,6 +547,8 @@ impl Leader {
         if !is_undecided {
             self.close_proposals(state, batch.instances());
             self.advance(state, before, step);
+            // A promise need not cover what is known to be chosen, so this vote may have completed one.
+            self.count_promises(state, step);
         }
     }
 
@@ -578,7 +584,7 @@ impl Leader {
     /// Goes on with the backlog.
     pub(super) fn on_apply_timeout(&self, state: &mut State, step: &mut Step) {
         let before = state.learner.first_unchosen();
-        state.learner.resume();
+        (step.rules.resume)(&mut state.learner);
         self.advance(state, before, step);
         self.continue_campaign(state, step);
         self.resume_catch_up(state, step);
@@ -656,7 +662,7 @@ impl Leader {
 
     fn resend_accepts(&self, primary: &mut Primary, learner: &Learner, step: &mut Step) {
         let (mut stalled, mut size) = (Vec::new(), 0);
-        for (at, (), decree) in primary.open.entries(Instance(0)..primary.stall.below) {
+        for (at, (), decree) in primary.open.entries((step.rules.resent)(primary.stall.below)) {
             stalled.push((at, decree, learner.voters(at, primary.ballot)));
             size += Decree::size_of(decree);
             if size >= self.setup.limits.resend {

@@ -9,6 +9,7 @@ use crate::paxos::block::BlockBuilder;
 use crate::paxos::executor::Executor;
 use crate::paxos::message::{Command, CommandRef, Decree, DecreeRef, Message, Refusal, RequestId};
 use crate::paxos::node::Step;
+use crate::paxos::rules::Rules;
 use crate::paxos::setup::Setup;
 use crate::table::Table;
 
@@ -35,6 +36,7 @@ impl PendingRequests {
         executor: &Executor,
         must_wait: bool,
         Setup { limits, capacities, store, .. }: &Setup,
+        rules: &Rules,
     ) -> Result<(), Refusal> {
         let new = match self.in_flight.entry(command.id) {
             Entry::Vacant(new) => new,
@@ -65,7 +67,7 @@ impl PendingRequests {
         {
             self.bytes -= bytes;
         }
-        self.waiting.push_back(command);
+        (rules.enqueue)(&mut self.waiting, command);
         Ok(())
     }
 

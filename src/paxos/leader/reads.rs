@@ -70,6 +70,13 @@ impl Reads {
         self.clients.iter().copied().zip(self.queries.iter().map(|query| query.id))
     }
 
+    /// Returns each read that a poll has begun for, with the number and the index of that poll.
+    #[cfg(feature = "check")]
+    pub(super) fn polled(&self) -> impl Iterator<Item = (RequestId, u64, Instance)> {
+        let polls = self.polls.iter().flat_map(|poll| std::iter::repeat_n(poll, poll.reads));
+        self.queries.iter().zip(polls).map(|(query, poll)| (query.id, poll.number, poll.index))
+    }
+
     pub(crate) fn invariants(&self) -> Invariants {
         let polled: usize = self.polls.iter().map(|poll| poll.reads).sum();
         holds(

@@ -231,7 +231,8 @@ fn random_walks_find_faults_in_what_cannot_be_exhausted() {
         found.map(|(property, _)| property.name).collect()
     };
     for large in &LARGE {
-        let sound = walk(large, &Paxos, DiskModel::Sound, walks, &|_| {}).unwrap();
+        let sound =
+            walk(large, large.properties(), &Paxos, DiskModel::Sound, walks, &|_| {}).unwrap();
         assert!(sound.found.iter().any(|(property, _)| property.kind == Kind::AlwaysWithHistory));
         assert_eq!(broken(sound), BTreeSet::new());
     }
@@ -239,7 +240,9 @@ fn random_walks_find_faults_in_what_cannot_be_exhausted() {
         let mutant = mutant(name).unwrap();
         let found = (0..20).any(|part| {
             let walks = Walks { walks: 200, part: (part, 20), ..walks };
-            let faulty = walk(&LARGE[0], &mutant, mutant.machine, walks, &|_| {}).unwrap();
+            let faulty =
+                walk(&LARGE[0], LARGE[0].properties(), &mutant, mutant.machine, walks, &|_| {})
+                    .unwrap();
             broken(faulty).contains(mutant.property)
         });
         assert!(found, "{name}");
@@ -250,7 +253,8 @@ fn random_walks_find_faults_in_what_cannot_be_exhausted() {
 fn the_walks_with_all_features_reach_all_of_them() {
     let walks = Walks { seed: 1, walks: 20, steps: 500, part: (1, 2) };
     let system = LARGE.iter().find(|it| it.name == "member-everything").unwrap();
-    let swarm = walk(system, &Paxos, DiskModel::Sound, walks, &|_| {}).unwrap();
+    let swarm =
+        walk(system, system.properties(), &Paxos, DiskModel::Sound, walks, &|_| {}).unwrap();
     for (property, found) in swarm.found {
         assert_eq!(found.is_some(), property.kind == Kind::Sometimes, "{}", property.name);
     }

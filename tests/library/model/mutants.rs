@@ -147,6 +147,11 @@ mutants! {
     backlog_skipped: "backlog-skipped" in 4;
     follower_reads_ahead: "follower-reads-ahead" in 19;
     pieces_left_out: "pieces-left-out" in 19;
+    newest_first: "newest-first" in 0;
+    only_the_newest_is_resent: "only-the-newest-is-resent" in 0;
+    gaps_wait_for_commands: "gaps-wait-for-commands" in 5;
+    idle_primary_is_silent: "idle-primary-is-silent" in 4;
+    idle_after_handover: "idle-after-handover" in 8;
 }
 
 /// No single state shows these faults. Only a whole run can show that something never happens.

@@ -170,6 +170,9 @@ fn the_invariant_of_progress_holds_in_the_limit() {
     for part in progress().invariant {
         assert!(carries_over(&part.formula), "{}", part.name);
     }
+    for change in progress().actions.iter().flat_map(|action| &action.changes) {
+        assert_eq!(change.effect, Effect::Adds, "{} does not only grow", change.relation);
+    }
     let is_unlearned = || forall([V], !LEARNED.of([I, V]));
     assert!(!carries_over(&exists([I], is_unlearned())));
     assert!(!carries_over(&forall([I], !is_unlearned()).implies(SUBMITTED.of([NOOP]))));

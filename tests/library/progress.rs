@@ -1,0 +1,137 @@
+//! Tests that the actors do what the proof of progress assumes, and have no dead ends. `.ci/deep progress` checks the
+//! large systems.
+
+use std::collections::BTreeSet;
+
+use super::model::mutant_with;
+use crate::model::checker::engine::universe::DiskModel;
+use crate::model::paxos::backend::{Backend, Held};
+use crate::model::paxos::catch::catch_by_progress;
+use crate::model::paxos::check::check;
+use crate::model::paxos::hunt::hunt;
+use crate::model::paxos::mutants::mutant;
+use crate::model::paxos::progress::{NO_DEAD_END, PROBES};
+use crate::model::paxos::properties::property;
+use crate::model::paxos::report::Verdict;
+use crate::model::paxos::systems::system;
+use crate::paxos::{AcceptorId, AcceptorSet, Instance, PAXOS, Rules};
+use crate::proof::limit::Basis;
+use crate::proof::progress::progress;
+
+#[test]
+fn each_hypothesis_about_the_code_has_a_probe() {
+    let proof = progress();
+    let of_code = proof.limit.hypotheses.iter().filter(|it| it.basis == Basis::Code);
+    let hypotheses: Vec<_> = of_code.map(|it| it.named.name).collect();
+    let probes: Vec<_> = PROBES.iter().map(|probe| probe.name).collect();
+    let (first, others) = probes.split_at(hypotheses.len());
+    assert_eq!(first, hypotheses);
+    assert!(others.iter().all(|name| proof.invariant.iter().any(|it| it.name == *name)));
+}
+
+#[test]
+fn the_actors_pass_every_probe_and_have_no_dead_end() {
+    let mut judged = BTreeSet::new();
+    for name in ["member-cut-off", "member-failed-handover", "member-slow", "trimmed", "gap"] {
+        let report = check(system(name).unwrap(), Held::ToProgress, Backend::Symbolic, &|_| {});
+        let report = report.unwrap();
+        for outcome in &report.outcomes {
+            let shown: String = outcome.counterexample.iter().map(ToString::to_string).collect();
+            assert_ne!(outcome.verdict, Verdict::Fails, "{name}: {shown}");
+            judged.extend((outcome.looked > 0).then_some(outcome.property.name));
+        }
+        assert!(report.passes(), "{name}");
+    }
+    assert_eq!(judged.len(), PROBES.len() + 1, "{judged:?}");
+}
+
+/// The proof fails with the faults of the same names.
+#[test]
+fn the_faults_of_the_proof_fail_the_tie_to_the_code() {
+    let faults = [
+        ("lost-command", "no command is lost"),
+        ("late-gap", "proposals leave no hole"),
+        ("newest-first", "nobody overtakes"),
+        ("only-the-newest-is-resent", "a primary proposes again"),
+        ("gaps-wait-for-commands", "a gap is proposed"),
+        ("idle-primary-is-silent", "heartbeats go on"),
+        ("idle-after-handover", "a command is proposed"),
+    ];
+    for (name, probe) in faults {
+        let hunt = catch_by_progress(mutant(name).unwrap(), &|_| {}).unwrap();
+        assert!(hunt.trace.is_some(), "{name} is not found");
+        assert_eq!(hunt.property.name, probe, "{name}");
+    }
+}
+
+fn all_but_the_third(counted: &mut AcceptorSet, acceptor: AcceptorId) {
+    if acceptor != AcceptorId(2) {
+        counted.insert(acceptor);
+    }
+}
+
+/// For each probe, a fault that breaks what it checks, and a system that shows that.
+fn breakers() -> [(&'static str, Rules, &'static str); 18] {
+    let rules_of = |name| mutant(name).unwrap().rules;
+    let any = "member-cut-off";
+    [
+        ("a candidate asks again", Rules { asks_again: |_, _, _, _| Vec::new(), ..PAXOS }, any),
+        ("an acceptor promises", Rules { may_promise: |own, asked| asked > own, ..PAXOS }, any),
+        (
+            "a candidate takes a page",
+            Rules {
+                takes_page: |all, from, next| next.is_none() && all.receive(from, next),
+                ..PAXOS
+            },
+            any,
+        ),
+        ("promises elect", Rules { may_propose: |_, all, _| all.len() == 3, ..PAXOS }, "dueling"),
+        ("what is known is applied", Rules { resume: |_| {}, ..PAXOS }, "member-slow"),
+        ("a gap is proposed", rules_of("gaps-wait-for-commands"), "gap"),
+        ("a command is proposed", rules_of("idle-after-handover"), "member-failed-handover"),
+        ("a primary proposes again", rules_of("only-the-newest-is-resent"), any),
+        ("an acceptor votes", Rules { may_accept: |own, asked| asked == own, ..PAXOS }, any),
+        ("a primary counts a vote", Rules { count: all_but_the_third, ..PAXOS }, "dueling"),
+        ("votes decide", Rules { is_chosen: |_, all| all.len() == 3, ..PAXOS }, "dueling"),
+        ("heartbeats go on", rules_of("idle-primary-is-silent"), "member-local-read"),
+        (
+            "a follower asks",
+            Rules { catches_up_to: |end| Instance(end.0.saturating_sub(1)), ..PAXOS },
+            "member-local-read",
+        ),
+        (
+            "a primary answers",
+            Rules { page: |learner, from, _, bytes| learner.page(from, from, bytes), ..PAXOS },
+            "member-local-read",
+        ),
+        ("a follower learns", Rules { takes_on: |_, _| false, ..PAXOS }, "member-local-read"),
+        ("proposals leave no hole", rules_of("late-gap"), "gap"),
+        ("nobody overtakes", rules_of("newest-first"), any),
+        ("no command is lost", rules_of("lost-command"), "dueling"),
+    ]
+}
+
+#[test]
+fn each_probe_is_failed_by_some_fault() {
+    assert_eq!(breakers().map(|(probe, ..)| probe), PROBES.each_ref().map(|probe| probe.name));
+    let is_passed = |(probe, rules, name): &(&str, Rules, &str)| {
+        let (system, property) = (system(name).unwrap(), property(probe).unwrap());
+        let (mutant, backend) = (mutant_with(*rules), Backend::Symbolic);
+        hunt(system, &mutant, DiskModel::Sound, property, backend, &|_| {}).unwrap().trace.is_none()
+    };
+    let passed: Vec<_> = breakers().into_iter().filter(is_passed).map(|it| it.0).collect();
+    assert_eq!(passed, [""; 0]);
+}
+
+/// A primary that writes on is not enough: each follower must answer a read too.
+#[test]
+fn a_follower_that_never_catches_up_is_a_dead_end() {
+    let mutant = mutant_with(Rules {
+        page: |learner, from, _, bytes| learner.page(from, from, bytes),
+        ..PAXOS
+    });
+    let (system, backend) = (system("member-local-read").unwrap(), Backend::Symbolic);
+    let hunt = hunt(system, &mutant, DiskModel::Sound, &NO_DEAD_END, backend, &|_| {}).unwrap();
+    let finding = hunt.trace.unwrap().finding;
+    assert!(finding.contains("answers no read with the new command"), "{finding}");
+}
