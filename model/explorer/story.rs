@@ -19,14 +19,17 @@ use crate::paxos::Node;
 
 type Actor = Node<&'static Mutant>;
 
+/// Returns the properties that a story judges, each with true if it is one of the specification.
+fn properties(at: &Position, refinement: bool) -> Vec<(&'static Property, bool)> {
+    let of_proof = STATES.iter().chain(steps_of(at.system)).filter(|_| refinement);
+    at.properties().map(|p| (p, false)).chain(of_proof.map(|p| (p, true))).collect()
+}
+
 impl Story {
     pub(super) fn of(at: &mut Position, refinement: bool) -> Result<Self, CheckError> {
         let possible = at.possible();
-        let own = at.properties();
+        let held = properties(at, refinement);
         let Position { system, fault, members, universe, run, codes, left, .. } = at;
-        let of_proof = STATES.iter().chain(steps_of(system)).filter(|_| refinement);
-        let held: Vec<(&Property, bool)> =
-            own.map(|p| (p, false)).chain(of_proof.map(|p| (p, true))).collect();
         let judge =
             |property| RunJudge::new(PropertyObserver::new(property, members, universe.actors()));
         let mut judges: Vec<_> = held.iter().map(|(property, _)| judge(property)).collect();

@@ -106,6 +106,10 @@ impl<R: Rulebook> Observer<Node<R>> for PropertyObserver {
         self.property.looks_at()
     }
 
+    fn has_many_sets(&self) -> bool {
+        self.property.topics == [Topic::Calm]
+    }
+
     fn judge(&self, facts: &Facts) -> Judged {
         PropertyObserver::judge(self, facts).bare()
     }

@@ -106,6 +106,11 @@ pub trait Observer<A: Actor> {
         Scope::States
     }
 
+    /// True if each fact belongs to one actor, and states have too many sets of facts to remember their judgements.
+    fn has_many_sets(&self) -> bool {
+        false
+    }
+
     /// Judges the facts of a state or of an actor. The engine does not call this method for observers that judge steps.
     fn judge(&self, facts: &BTreeSet<Self::Fact>) -> Judged;
 

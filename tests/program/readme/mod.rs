@@ -76,7 +76,8 @@ const IN_CHECKOUT: &str = "cargo run -- ";
 const HARMLESS: [&str; 6] = ["cat", "export", "kill", "ls", "rm", "unset"];
 
 /// Commands that should fail, with their exit codes.
-const EXIT_CODES: [(&str, i32); 4] = [
+const EXIT_CODES: [(&str, i32); 5] = [
+    ("synod check --progress --mutant idle-after-handover", 1),
     ("synod check --mutant amnesia", 1),
     ("synod check --mutant lost-command", 1),
     ("synod check --mutant stale-accept", 1),

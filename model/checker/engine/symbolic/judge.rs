@@ -1,5 +1,7 @@
 //! Finds the states and steps of a set in which an observer finds something, and shortest runs to these states.
 
+use std::collections::BTreeSet;
+
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{Progress, Symbolic};
@@ -42,6 +44,9 @@ impl<A: CheckableActor> Symbolic<'_, A> {
         } else {
             let (mut shown, mut known) = (Diagram::default(), vec![EMPTY; self.diagram.numbers()]);
             let small = self.shown(states, watch, &mut facts, &mut shown, &mut known);
+            if watch.observer().has_many_sets() {
+                return Some(finds_on_a_path(&shown, small, &mut BTreeSet::new(), watch));
+            }
             gather(&shown, small, |_, so_far, (more, child)| {
                 let all = watch.union(so_far, more);
                 judged.extend((child == END).then_some(all));
@@ -148,6 +153,27 @@ fn gather(
         }
     }
     Some(())
+}
+
+/// Judges the facts on each path of a diagram of facts, together with those `above` its root, and remembers no judgement.
+fn finds_on_a_path<A: CheckableActor, O: Observer<A>>(
+    diagram: &Diagram,
+    root: Node,
+    above: &mut BTreeSet<O::Fact>,
+    watch: &mut Monitor<A, O>,
+) -> bool {
+    if root == END {
+        let judged = watch.observer().judge(above);
+        watch.look(u64::from(judged.is_something()));
+        return judged.is_found();
+    }
+    diagram.edges(root).iter().any(|(facts, child)| {
+        let mut new = watch.members(*facts);
+        new.retain(|fact| above.insert(fact.clone()));
+        let is_found = finds_on_a_path(diagram, *child, above, watch);
+        new.iter().for_each(|fact| _ = above.remove(fact));
+        is_found
+    })
 }
 
 /// The facts of the cores of each block, and of sets of messages, in plain lists: they are read once for each edge.
