@@ -19,7 +19,7 @@ use super::hunt::hunt;
 use super::mutants::Mutant;
 use super::progress;
 use super::properties::{Kind, Property};
-use super::property_observer::{PropertyObserver, watch};
+use super::property_observer::PropertyObserver;
 use super::refinement::{ALONE, STATES, steps_of};
 use super::report::{Outcome, Report, Verdict};
 use super::stock;
@@ -265,10 +265,10 @@ fn watches<R: Rulebook>(
     members: &Members,
     universe: &Universe<Node<R>>,
 ) -> Vec<Monitor<Node<R>, PropertyObserver>> {
+    let observer = || PropertyObserver::new(property, members, universe.actors());
     if !property.one_by_one {
-        return vec![watch(property, members, universe)];
+        return vec![Monitor::new(observer().up_to_symmetry(&system.bounds))];
     }
     let places = system.bounds.places().into_iter();
-    let observer = |place| PropertyObserver::new(property, members, universe.actors()).at(place);
-    places.map(|place| Monitor::new(observer(place))).collect()
+    places.map(|place| Monitor::new(observer().at(place))).collect()
 }

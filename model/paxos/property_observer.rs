@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use stateright::actor::Id;
 
+use super::acceptor_symmetry::AcceptorSymmetry;
 use super::facts::{Fact, Facts, Observed, Place, Topic, said};
-use super::progress::unbounded::Unbounded;
+use super::progress::{self, unbounded::Unbounded};
 use super::properties::{Kind, Property, StepSeen};
+use super::system::Bounds;
 use crate::model::checker::engine::observe::{Judged, Monitor, Observer, Remember, Scope};
 use crate::model::checker::engine::replay::{Replay, Replayed};
 use crate::model::checker::engine::universe::Universe;
@@ -24,6 +26,8 @@ pub struct PropertyObserver {
     place: Option<Place>,
     /// The actors without the system's bounds, for a property of progress.
     unbounded: Option<Arc<Unbounded>>,
+    /// True if acceptors may change places in each state of the system.
+    is_symmetric: bool,
 }
 
 impl PropertyObserver {
@@ -40,7 +44,13 @@ impl PropertyObserver {
             _ => None,
         };
         let members = members.clone();
-        PropertyObserver { property, members, roles, insists, place: None, unbounded }
+        let (place, is_symmetric) = (None, false);
+        PropertyObserver { property, members, roles, insists, place, unbounded, is_symmetric }
+    }
+
+    /// Lets the observer skip states that differ from others only in the names of acceptors, if the system allows that.
+    pub fn up_to_symmetry(self, bounds: &Bounds) -> Self {
+        PropertyObserver { is_symmetric: AcceptorSymmetry::acceptors(bounds).is_some(), ..self }
     }
 
     pub fn at(self, place: Place) -> Self {
@@ -108,6 +118,10 @@ impl<R: Rulebook> Observer<Node<R>> for PropertyObserver {
 
     fn has_many_sets(&self) -> bool {
         self.property.topics == [Topic::Calm]
+    }
+
+    fn skips(&self, facts: &Facts) -> bool {
+        self.is_symmetric && !progress::has_sorted_acceptors(facts)
     }
 
     fn judge(&self, facts: &Facts) -> Judged {

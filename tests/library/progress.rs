@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 
 use super::model::mutant_with;
+use crate::model::checker::engine::observe::Monitor;
+use crate::model::checker::engine::symbolic::Symbolic;
 use crate::model::checker::engine::universe::DiskModel;
 use crate::model::paxos::backend::{Backend, Held};
 use crate::model::paxos::catch::catch_by_progress;
@@ -12,7 +14,9 @@ use crate::model::paxos::hunt::hunt;
 use crate::model::paxos::mutants::mutant;
 use crate::model::paxos::progress::{NO_DEAD_END, PROBES};
 use crate::model::paxos::properties::property;
+use crate::model::paxos::property_observer::PropertyObserver;
 use crate::model::paxos::report::Verdict;
+use crate::model::paxos::system::{Bounds, LeaderBounds, System};
 use crate::model::paxos::systems::system;
 use crate::paxos::{AcceptorId, AcceptorSet, Instance, PAXOS, Rules};
 use crate::proof::limit::Basis;
@@ -121,6 +125,26 @@ fn each_probe_is_failed_by_some_fault() {
     };
     let passed: Vec<_> = breakers().into_iter().filter(is_passed).map(|it| it.0).collect();
     assert_eq!(passed, [""; 0]);
+}
+
+/// Three acceptors have six orders, so each state that is judged stands for at most six.
+#[test]
+fn states_that_differ_in_the_names_of_acceptors_are_judged_once() {
+    let small = system("member-cut-off").unwrap();
+    let leader = LeaderBounds { asks: &[1, 2, 3], ..small.bounds.leaders[0] };
+    let leaders = Box::leak(Box::new([leader]));
+    let symmetric = System { bounds: Bounds { leaders, acceptors: 3, ..small.bounds }, ..*small };
+    let (mut universe, members) =
+        symmetric.universe(&mutant_with(PAXOS), DiskModel::Sound).unwrap();
+    let observer = || PropertyObserver::new(&NO_DEAD_END, &members, universe.actors());
+    let monitors = [observer(), observer().up_to_symmetry(&symmetric.bounds)].map(Monitor::new);
+    let mut symbolic = Symbolic::new(&mut universe);
+    let reach = symbolic.reach().unwrap();
+    let [all, some] = monitors.map(|mut monitor| {
+        assert!(!symbolic.finds(reach, &mut monitor));
+        monitor.looked()
+    });
+    assert!(some < all && all <= 6 * some, "{some} of {all}");
 }
 
 /// A primary that writes on is not enough: each follower must answer a read too.

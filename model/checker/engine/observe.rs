@@ -111,6 +111,12 @@ pub trait Observer<A: Actor> {
         false
     }
 
+    /// True if no state with these facts needs a judgement, because a symmetric state gets one. The engine asks only an
+    /// observer with many sets.
+    fn skips(&self, _facts: &BTreeSet<Self::Fact>) -> bool {
+        false
+    }
+
     /// Judges the facts of a state or of an actor. The engine does not call this method for observers that judge steps.
     fn judge(&self, facts: &BTreeSet<Self::Fact>) -> Judged;
 

@@ -54,6 +54,8 @@ pub(super) struct Memo {
     /// Each message with its sender and its addressee.
     messages: IndexSet<(usize, usize, Message), FxBuildHasher>,
     steps: FxHashMap<(u32, Input), Step>,
+    /// For each state of an actor, true if it is known that no prompt timer has an effect.
+    is_at_rest: Vec<bool>,
     /// For the states after a first round, why the client is never served; `None` if it is.
     verdicts: FxHashMap<States, Option<String>>,
 }
@@ -218,9 +220,15 @@ impl Run<'_> {
     fn fire_prompt_timers(&mut self) -> bool {
         let mut has_fired = false;
         for leader in 0..self.leaders {
-            for timer in PROMPT_TIMERS {
-                has_fired |= self.step(leader, Input::Timer(timer));
+            let state = self.states[leader] as usize;
+            if self.memo.is_at_rest.get(state) == Some(&true) {
+                continue;
             }
+            let effects = PROMPT_TIMERS.map(|timer| self.step(leader, Input::Timer(timer)));
+            let known = &mut self.memo.is_at_rest;
+            known.resize(known.len().max(state + 1), false);
+            known[state] = !effects.contains(&true);
+            has_fired |= !known[state];
         }
         has_fired
     }

@@ -91,6 +91,11 @@ fn dead_end(_: &Members, facts: &Facts) -> Judged<String> {
     calm::judge(&locals(facts).collect::<Vec<_>>())
 }
 
+/// Each state of a symmetric system has an image in which this is true.
+pub(super) fn has_sorted_acceptors(facts: &Facts) -> bool {
+    locals(facts).filter_map(|local| local.rank).is_sorted()
+}
+
 fn locals(facts: &Facts) -> impl Iterator<Item = &Local> {
     facts.iter().filter_map(|fact| match fact {
         Fact::Local(local) => Some(local),

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::hash::{Hash, Hasher};
+use std::hash::{BuildHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use indexmap::IndexSet;
@@ -105,6 +105,9 @@ impl Unbounded {
         timers: &[Timer],
     ) -> Option<Local> {
         let node = self.nodes.get(actor)?;
+        let is_acceptor = matches!(node.role(), Role::Acceptor(_));
+        let rank =
+            is_acceptor.then(|| FxBuildHasher.hash_one((state.map(State::durable), storage)));
         let mut started = Out::new();
         let state = match state {
             Some(state) => node.take_over(state.clone()),
@@ -114,7 +117,7 @@ impl Unbounded {
         let timers = set.filter(|timer| TIMERS.contains(timer)).collect();
         let mut subject = Subject::new(self, ActorState { actor, state, timers });
         subject.perform(started);
-        Some(Local { number: subject.number(), actor, cluster: Arc::clone(self) })
+        Some(Local { number: subject.number(), actor, rank, cluster: Arc::clone(self) })
     }
 
     /// Returns an actor in the state with this number.
@@ -147,6 +150,8 @@ fn without_bounds(setup: &Setup, patience: u32) -> Arc<Setup> {
 pub struct Local {
     actor: usize,
     pub(super) number: u32,
+    /// For an acceptor, a hash of what it has saved. It does not depend on the acceptor's name.
+    pub(super) rank: Option<u64>,
     pub(super) cluster: Arc<Unbounded>,
 }
 
@@ -155,8 +160,8 @@ impl Local {
         self.cluster.subject(self.number)
     }
 
-    fn key(&self) -> (usize, u32) {
-        (self.actor, self.number)
+    fn key(&self) -> (usize, u32, Option<u64>) {
+        (self.actor, self.number, self.rank)
     }
 }
 

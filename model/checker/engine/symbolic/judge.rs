@@ -162,6 +162,9 @@ fn finds_on_a_path<A: CheckableActor, O: Observer<A>>(
     above: &mut BTreeSet<O::Fact>,
     watch: &mut Monitor<A, O>,
 ) -> bool {
+    if watch.observer().skips(above) {
+        return false;
+    }
     if root == END {
         let judged = watch.observer().judge(above);
         watch.look(u64::from(judged.is_something()));
