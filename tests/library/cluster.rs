@@ -337,12 +337,9 @@ fn poisoned_commands_leave_a_store_that_answers() {
     }
     assert_eq!(ask(KvCommand::Get { key }), Some(KvReply::Value(Some(value))));
     let states = cluster.stop();
-    let applied = states.iter().map(|state| state.as_leader().unwrap().executor().applied().len());
-    let applied: Vec<usize> = applied.collect();
-    assert!(
-        applied.len() == 3 && applied.iter().max() > Some(&(SALVO as usize / 4)),
-        "{applied:?}"
-    );
+    let applied = states.iter().map(|state| state.as_leader().unwrap().executor().count());
+    let applied: Vec<u64> = applied.collect();
+    assert!(applied.len() == 3 && applied.iter().max() > Some(&(SALVO / 4)), "{applied:?}");
 }
 
 /// Two processes save a backup under the same name, and a third one creates a file with this name meanwhile. No process
