@@ -111,5 +111,7 @@ fn must_arrive(cluster: &Cluster, channel: Channel, first: Instance) -> bool {
     // The proof needs no vote and no answer for an instance that the leader knows.
     let is_needless = matches!(kind, Repeatable::Vote | Repeatable::Answer)
         && receiver.leader().is_some_and(|leader| leader.learner().knows(first));
-    !is_cut && cluster.links.noise == Noise::default() && !is_needless
+    let is_lossy =
+        cluster.links.noise != Noise::default() || cluster.narrow.contains_key(&receiver.place);
+    !is_cut && !is_lossy && !is_needless
 }

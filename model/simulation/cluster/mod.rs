@@ -119,7 +119,6 @@ pub struct Cluster {
     /// True once all founders have been admitted at the same time.
     pub has_begun: bool,
     /// The size of the largest datagram that reaches the role at each of these places, in bytes.
-    #[cfg(test)]
     pub narrow: std::collections::BTreeMap<Place, usize>,
     topology: Topology,
     /// The member and the index of the role at each place. The places after these are those of clients.
@@ -186,7 +185,6 @@ impl Cluster {
             recordings,
             statistics: Statistics::default(),
             has_begun: false,
-            #[cfg(test)]
             narrow: Default::default(),
             topology,
             roles,
@@ -350,7 +348,6 @@ impl Cluster {
     }
 
     fn deliver(&mut self, place: Place, datagram: Datagram) {
-        #[cfg(test)]
         if self.narrow.get(&place).is_some_and(|max| datagram.bytes.len() > *max) {
             return;
         }

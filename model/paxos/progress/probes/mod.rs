@@ -47,22 +47,22 @@ impl ProbedLeader {
 
     /// Returns a candidate with its ballot.
     fn candidate(subject: Subject) -> Option<(Self, Ballot)> {
-        let member = ProbedLeader::of(subject)?;
-        let ballot = member.state().stance().ballot()?;
-        (!member.is_primary()).then_some((member, ballot))
+        let leader = ProbedLeader::of(subject)?;
+        let ballot = leader.state().stance().ballot()?;
+        (!leader.is_primary()).then_some((leader, ballot))
     }
 
     /// Returns a primary with its ballot. A candidate first gets the last pages that it lacks, without votes.
     fn primary(subject: Subject) -> Option<(Self, Ballot)> {
-        let mut member = ProbedLeader::of(subject)?;
-        let ballot = member.state().stance().ballot()?;
-        for (acceptor, from) in member.state().missing_pages() {
-            member.hear_page(acceptor, ballot, from, None);
+        let mut leader = ProbedLeader::of(subject)?;
+        let ballot = leader.state().stance().ballot()?;
+        for (acceptor, from) in leader.state().missing_pages() {
+            leader.hear_page(acceptor, ballot, from, None);
         }
-        member.leads(ballot).then_some((member, ballot))
+        leader.leads(ballot).then_some((leader, ballot))
     }
 
-    #[allow(clippy::expect_used, reason = "only a leader becomes a member")]
+    #[allow(clippy::expect_used, reason = "only a leader is probed in this way")]
     fn state(&self) -> &leader::State {
         self.subject.leader().expect("it is a leader")
     }
