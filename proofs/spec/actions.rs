@@ -17,7 +17,6 @@ pub fn guard(name: &'static str, words: &'static str, upheld: Upheld, formula: F
 }
 
 /// An action without claims.
-#[cfg(feature = "full")]
 pub fn action(
     name: &'static str,
     words: &'static str,
