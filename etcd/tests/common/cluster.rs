@@ -10,8 +10,12 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use synod_etcd::api::*;
 use synod_etcd::client::{Client, Stream};
+use synod_etcd::tls;
 use synod_etcd::url::Url;
 use tempfile::TempDir;
+use tokio_rustls::TlsConnector;
+
+use super::certificates::Holder;
 
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_synod-etcd");
 pub const WATCH: &str = "etcdserverpb.Watch/Watch";
@@ -58,6 +62,8 @@ pub struct Cluster {
     pub options: Vec<String>,
     kind: Kind,
     peer_scheme: &'static str,
+    /// How clients connect, if the members need TLS of them.
+    tls: Option<TlsConnector>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -81,6 +87,7 @@ impl Cluster {
             options,
             kind: Kind::Nodes,
             peer_scheme: "http",
+            tls: None,
         }
     }
 
@@ -118,6 +125,22 @@ impl Cluster {
     pub fn with_https_for_peers(mut self) -> Self {
         self.peer_scheme = "https";
         self
+    }
+
+    /// Lets members and clients show each other certificates, as kubeadm sets etcd up.
+    pub fn with_tls(mut self) -> Self {
+        let root = Holder::root("root");
+        let holder = root.issue("holder");
+        let files =
+            [("trusted-ca", root.pem), ("key", holder.key.serialize_pem()), ("cert", holder.pem)];
+        for (name, text) in files {
+            fs::write(self.path(name), text).unwrap();
+            self.options.extend(["", "peer-"].map(|side| format!("--{side}{name}-file={name}")));
+        }
+        self.options.extend(["--client-cert-auth", "--peer-client-cert-auth"].map(String::from));
+        let (cert, key) = (self.path("cert"), self.path("key"));
+        self.tls = Some(tls::connector(&self.path("trusted-ca"), Some((&cert, &key))).unwrap());
+        self.with_https_for_peers()
     }
 
     pub fn has_peers(&self) -> bool {
@@ -216,7 +239,8 @@ impl Cluster {
     }
 
     pub fn url(&self, n: usize) -> Url {
-        format!("http://127.0.0.1:{}", self.port + n as u16).parse().unwrap()
+        let scheme = if self.tls.is_some() { "https" } else { "http" };
+        format!("{scheme}://127.0.0.1:{}", self.port + n as u16).parse().unwrap()
     }
 
     fn command(&self, program: &str) -> Command {
@@ -263,11 +287,11 @@ impl Cluster {
             );
         }
         let all: Vec<_> =
-            (0..self.members.len()).map(|n| format!("n{}={}", n + 1, self.url(n + 8))).collect();
+            (0..self.members.len()).map(|n| format!("n{}={}", n + 1, self.peer_url(n))).collect();
         let line = format!(
             "--name {name} --listen-client-urls {url} --advertise-client-urls {url} --listen-peer-urls {0} \
              --initial-advertise-peer-urls {0} --initial-cluster {1} --log-level error",
-            self.url(n + 8),
+            self.peer_url(n),
             all.join(",")
         );
         self.spawn(n, "etcd", &line.split(' ').collect::<Vec<_>>());
@@ -321,7 +345,7 @@ impl Cluster {
     /// Waits until the member serves.
     pub async fn client(&self, n: usize) -> Etcd {
         let connect = async || {
-            let client = Etcd(Client::connect(&self.url(n), None).await.ok()?);
+            let client = Etcd(Client::connect(&self.url(n), self.tls.clone()).await.ok()?);
             let serves = match client.status().await {
                 Ok(status) => status.leader != 0,
                 Err(why) => why == USER_EMPTY,

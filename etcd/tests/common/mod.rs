@@ -1,6 +1,7 @@
 //! What the tests share. Each of them uses a part.
 #![allow(dead_code)]
 
+pub mod certificates;
 pub mod cluster;
 pub mod draw;
 pub mod users;

@@ -1,5 +1,5 @@
-//! Measures three members of etcd and of synod-etcd in turns, with the same client and the same disk. It prints the
-//! figures, and asserts only that the work is done.
+//! Measures etcd and synod-etcd with many watchers, many keys and a large store. It prints the figures, and asserts only
+//! that the work is done.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use crate::common::cluster::*;
 use crate::common::*;
-use crate::setting;
+use crate::timing::{Puts, Times};
 
 const NAMES: [&str; 2] = ["etcd", "synod-etcd"];
 
@@ -21,90 +21,6 @@ async fn start(name: &str, options: &[&str]) -> Cluster {
     cluster.set("# store = 1000000000", "store = 8000000000");
     cluster.start_all().await;
     cluster
-}
-
-/// Sorted times, in milliseconds.
-struct Times(Vec<f64>);
-
-impl Times {
-    fn of(all: impl IntoIterator<Item = Duration>) -> Self {
-        let mut all: Vec<_> = all.into_iter().map(|it| it.as_secs_f64() * 1000.0).collect();
-        all.sort_by(f64::total_cmp);
-        Times(all)
-    }
-
-    fn at(&self, share: f64) -> f64 {
-        self.0[((self.0.len() - 1) as f64 * share) as usize]
-    }
-}
-
-impl std::fmt::Display for Times {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "median {:.2} ms, 99 % {:.1} ms, longest {:.0} ms",
-            self.at(0.5),
-            self.at(0.99),
-            self.at(1.0)
-        )
-    }
-}
-
-/// Each client waits for its put, and then sends the next. Eight clients share a connection.
-async fn puts(
-    cluster: &Cluster,
-    member: usize,
-    clients: usize,
-    (keys, size): (usize, usize),
-    seconds: u64,
-) -> Times {
-    let (mut tasks, mut connections) = (JoinSet::new(), Vec::new());
-    for _ in 0..clients.div_ceil(8) {
-        connections.push(cluster.client(member).await);
-    }
-    let end = Instant::now() + Duration::from_secs(seconds);
-    for client in 0..clients {
-        let (etcd, mut random, mut times) =
-            (connections[client / 8].clone(), fastrand::Rng::new(), Vec::new());
-        tasks.spawn(async move {
-            while let Some(began) = Some(Instant::now()).filter(|it| *it < end) {
-                etcd.put(put(&format!("key{:08}", random.usize(..keys)), vec![7; size]))
-                    .await
-                    .unwrap();
-                times.push(began.elapsed());
-            }
-            times
-        });
-    }
-    Times::of(tasks.join_all().await.concat())
-}
-
-#[tokio::test]
-async fn puts_beside_etcd() {
-    let mut rows = [(); 4].map(|()| [Vec::new(), Vec::new()]);
-    for _ in 0..setting("SYNOD_ROUNDS", 5) {
-        for (column, name) in NAMES.iter().enumerate() {
-            let cluster = start(name, &[]).await;
-            let primary = cluster.primary().await;
-            for (row, member) in [(0, primary), (1, (primary + 1) % 3)] {
-                rows[row][column]
-                    .push(puts(&cluster, member, 64, (1000, 64), 3).await.0.len() as f64 / 3.0);
-                rows[row + 2][column].push(puts(&cluster, member, 1, (1000, 64), 1).await.at(0.5));
-            }
-        }
-    }
-    for (what, mut row) in
-        ["64 clients, puts/s", "the same at a follower", "1 client, ms", "the same at a follower"]
-            .iter()
-            .zip(rows)
-    {
-        row.iter_mut().for_each(|all| all.sort_by(f64::total_cmp));
-        let [theirs, ours] = row.each_ref().map(|all| all[all.len() / 2]);
-        println!(
-            "{what:24} etcd {theirs:9.2}   synod-etcd {ours:9.2}   ratio {:.2}   {row:.2?}",
-            ours / theirs
-        );
-    }
 }
 
 #[tokio::test]
@@ -191,7 +107,12 @@ async fn a_gigabyte_with_compaction_beside_etcd() {
                 etcd.compact(CompactionRequest { revision, physical: false }).await.unwrap();
             }
         };
-        let times = tokio::select! { times = puts(&cluster, primary, 8, (KEYS, 10_000), 60) => times, () = compact => unreachable!() };
+        let puts = Puts { clients: 8, connections: 1, keys: KEYS, bytes: 10_000 };
+        let connections = puts.connect(&cluster, primary).await;
+        let times = tokio::select! {
+            times = puts.send(&connections, Duration::from_secs(60)) => times,
+            () = compact => unreachable!(),
+        };
         assert_eq!(
             etcd.range(RangeRequest { count_only: true, ..get_all() }).await.unwrap().count,
             KEYS as i64
@@ -200,7 +121,7 @@ async fn a_gigabyte_with_compaction_beside_etcd() {
         let term = etcd.status().await.unwrap().raft_term;
         println!(
             "{name}, 1 GB loaded in {loaded:.0?}; then {} puts/s, {times}; at most {most} MB, {own} MB without files; term {term}",
-            times.0.len() / 60
+            times.count() / 60
         );
     }
 }

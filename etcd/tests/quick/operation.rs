@@ -11,7 +11,7 @@ use synod_etcd::store::{Command, Import};
 use synod_etcd::url::Url;
 use synod_etcd::{front, tls};
 
-use crate::certificates::Holder;
+use crate::common::certificates::Holder;
 use crate::common::cluster::*;
 use crate::common::*;
 

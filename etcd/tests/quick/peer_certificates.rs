@@ -12,7 +12,8 @@ use synod_etcd::tls::files::Kind;
 use synod_etcd::tls::peers::PeerCertificates;
 use tempfile::TempDir;
 
-use crate::certificates::{Holder, der};
+use crate::certificates::der;
+use crate::common::certificates::Holder;
 use crate::common::cluster::*;
 use crate::common::users::CHEAP_PASSWORDS;
 use crate::common::*;

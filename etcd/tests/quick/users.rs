@@ -13,7 +13,7 @@ use synod_etcd::url::Url;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::certificates::Holder;
+use crate::common::certificates::Holder;
 use crate::common::cluster::*;
 use crate::common::users::{CHEAP_PASSWORDS, permission};
 use crate::common::*;
