@@ -11,17 +11,22 @@ use super::mutants::Mutant;
 use super::progress;
 use super::properties::property;
 use super::property_observer::watch;
+use super::system::System;
 use super::systems::system;
 use super::trace::Trace;
 use crate::model::checker::engine::symbolic::Symbolic;
 use crate::model::checker::engine::universe::DiskModel;
+
+fn system_of(mutant: &'static Mutant) -> Result<&'static System, CheckError> {
+    system(mutant.system).ok_or(mutant.misnamed(mutant.system))
+}
 
 pub fn catch(
     mutant: &'static Mutant,
     backend: Backend,
     progress: &dyn Fn(&BigUint),
 ) -> Result<Hunt, CheckError> {
-    let system = system(mutant.system).ok_or(mutant.misnamed(mutant.system))?;
+    let system = system_of(mutant)?;
     let property = property(mutant.property).ok_or(mutant.misnamed(mutant.property))?;
     if backend == Backend::Stateright && mutant.machine != DiskModel::Sound {
         return Err(CheckError::NotInStock(mutant.name));
@@ -35,7 +40,7 @@ pub fn catch_by_progress(
     progress: &dyn Fn(&BigUint),
 ) -> Result<Hunt, CheckError> {
     let start = Instant::now();
-    let system = system(mutant.system).ok_or(mutant.misnamed(mutant.system))?;
+    let system = system_of(mutant)?;
     let (mut universe, members) = system.universe(&mutant, mutant.machine)?;
     let watch = |property| (property, watch(property, &members, &universe));
     let mut watches: Vec<_> = progress::properties_of(system).map(watch).collect();
@@ -56,7 +61,7 @@ pub fn catch_by_specification(
     progress: &dyn Fn(&BigUint),
 ) -> Result<Hunt, CheckError> {
     let start = Instant::now();
-    let system = system(mutant.system).ok_or(mutant.misnamed(mutant.system))?;
+    let system = system_of(mutant)?;
     let (mut universe, members) = system.universe(&mutant, mutant.machine)?;
     let Strayed { property, run, states, looked } =
         stray(system, &mut universe, &members, progress)?;

@@ -69,7 +69,17 @@ impl PropertyObserver {
 impl<R: Rulebook> Observer<Node<R>> for PropertyObserver {
     type Fact = Fact;
 
-    fn core(&self, actor: usize, state: Option<&State>, storage: Option<&Storage>) -> Vec<Fact> {
+    fn core(
+        &self,
+        actor: usize,
+        state: Option<&State>,
+        storage: Option<&Storage>,
+        timers: &[Timer],
+    ) -> Vec<Fact> {
+        if let Some(unbounded) = &self.unbounded {
+            let local = unbounded.take_over(actor, state, storage, timers);
+            return local.map(Fact::Local).into_iter().collect();
+        }
         let mut facts = Facts::new();
         if let Some(role) = self.roles.get(actor) {
             Observed { role, state, storage }.observe(self.property.topics, &mut facts);
@@ -81,19 +91,6 @@ impl<R: Rulebook> Observer<Node<R>> for PropertyObserver {
             }
         }
         facts.into_iter().collect()
-    }
-
-    fn core_with_timers(
-        &self,
-        actor: usize,
-        state: Option<&State>,
-        storage: Option<&Storage>,
-        timers: &[Timer],
-    ) -> Vec<Fact> {
-        let Some(unbounded) = &self.unbounded else {
-            return Observer::<Node<R>>::core(self, actor, state, storage);
-        };
-        unbounded.take_over(actor, state, storage, timers).map(Fact::Local).into_iter().collect()
     }
 
     fn message(&self, from: usize, to: usize, message: &Message) -> Vec<Fact> {
@@ -199,7 +196,7 @@ impl RunJudge {
 fn observed<R: Rulebook>(observer: &PropertyObserver, replay: &Replay<'_, Node<R>>) -> Vec<Facts> {
     let core = |(number, actor): (usize, &Replayed<Node<R>>)| {
         let (state, storage) = (actor.state.as_ref(), actor.storage());
-        Observer::<Node<R>>::core_with_timers(observer, number, state, storage, &actor.timers)
+        Observer::<Node<R>>::core(observer, number, state, storage, &actor.timers)
             .into_iter()
             .collect()
     };

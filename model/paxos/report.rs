@@ -8,9 +8,9 @@ use num_bigint::BigUint;
 use serde::{Deserialize, Serialize};
 
 use super::backend::Backend;
-use super::facts::Topic;
 #[cfg(feature = "full")]
 use super::features::Matrix;
+use super::progress;
 use super::properties::Property;
 use super::system::System;
 use super::trace::Trace;
@@ -92,21 +92,18 @@ impl fmt::Display for Verdict {
 }
 
 impl Outcome {
-    pub(super) fn new(
+    pub(crate) fn new(
         system: &System,
         property: &'static Property,
         holds: bool,
         looked: u64,
         counterexample: Option<Trace>,
     ) -> Self {
-        let left_out = system.left_out.iter().find(|left_out| left_out.property == property.name);
+        let listed = system.left_out.iter().find(|left_out| left_out.property == property.name);
+        let left_out = listed.map(|it| it.why).or(progress::why_left_out(property, &system.bounds));
         let verdict = match (holds, looked, left_out) {
             (false, ..) => Verdict::Fails,
-            (true, 0, Some(left_out)) => Verdict::LeftOut(left_out.why.into()),
-            // Each probe has a mutant, and so something to judge in some system.
-            (true, 0, None) if property.topics == [Topic::Probed] => Verdict::LeftOut(
-                "no actor of this system comes into a state that it is about".into(),
-            ),
+            (true, 0, Some(why)) => Verdict::LeftOut(why.into()),
             (true, 0, None) => Verdict::Vacuous,
             (true, ..) => Verdict::Holds,
         };

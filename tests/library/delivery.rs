@@ -59,6 +59,6 @@ fn a_host_that_withholds_one_kind_of_message_is_found() {
             cluster.try_pass(10 * SECOND)
         };
         let failure = run().expect_err("nothing is noticed").what;
-        assert!(failure.contains("never hears a"), "{kind:?}: {failure}");
+        assert!(failure.contains(&format!("never hears a {kind:?} ")), "{kind:?}: {failure}");
     }
 }

@@ -15,10 +15,10 @@ use crate::model::paxos::mutants::mutant;
 use crate::model::paxos::progress::{NO_DEAD_END, PROBES};
 use crate::model::paxos::properties::property;
 use crate::model::paxos::property_observer::PropertyObserver;
-use crate::model::paxos::report::Verdict;
+use crate::model::paxos::report::{Outcome, Verdict};
 use crate::model::paxos::system::{Bounds, LeaderBounds, System};
 use crate::model::paxos::systems::system;
-use crate::paxos::{AcceptorId, AcceptorSet, Instance, PAXOS, Rules};
+use crate::paxos::{AcceptorId, AcceptorSet, Ballot, Instance, PAXOS, Rules};
 use crate::proof::limit::Basis;
 use crate::proof::progress::progress;
 
@@ -47,6 +47,16 @@ fn the_actors_pass_every_probe_and_have_no_dead_end() {
         assert!(report.passes(), "{name}");
     }
     assert_eq!(judged.len(), PROBES.len() + 1, "{judged:?}");
+}
+
+#[test]
+fn a_probe_that_judges_nothing_fails_unless_the_bounds_explain_that() {
+    let verdict = |name, probe| {
+        Outcome::new(system(name).unwrap(), property(probe).unwrap(), true, 0, None).verdict
+    };
+    assert!(matches!(verdict("member-cut-off", "heartbeats go on"), Verdict::LeftOut(_)));
+    assert_eq!(verdict("dueling", "heartbeats go on"), Verdict::Vacuous);
+    assert_eq!(verdict("member-cut-off", "votes decide"), Verdict::Vacuous);
 }
 
 /// The proof fails with the faults of the same names.
@@ -127,24 +137,36 @@ fn each_probe_is_failed_by_some_fault() {
     assert_eq!(passed, [""; 0]);
 }
 
-/// Three acceptors have six orders, so each state that is judged stands for at most six.
-#[test]
-fn states_that_differ_in_the_names_of_acceptors_are_judged_once() {
+/// Looks for a dead end in a system with three acceptors: in all states, and up to symmetry. Returns for each search
+/// whether it finds one, and how many states it judges.
+fn with_and_without_symmetry(rules: Rules) -> [(bool, u64); 2] {
     let small = system("member-cut-off").unwrap();
     let leader = LeaderBounds { asks: &[1, 2, 3], ..small.bounds.leaders[0] };
     let leaders = Box::leak(Box::new([leader]));
     let symmetric = System { bounds: Bounds { leaders, acceptors: 3, ..small.bounds }, ..*small };
     let (mut universe, members) =
-        symmetric.universe(&mutant_with(PAXOS), DiskModel::Sound).unwrap();
+        symmetric.universe(&mutant_with(rules), DiskModel::Sound).unwrap();
     let observer = || PropertyObserver::new(&NO_DEAD_END, &members, universe.actors());
     let monitors = [observer(), observer().up_to_symmetry(&symmetric.bounds)].map(Monitor::new);
     let mut symbolic = Symbolic::new(&mut universe);
     let reach = symbolic.reach().unwrap();
-    let [all, some] = monitors.map(|mut monitor| {
-        assert!(!symbolic.finds(reach, &mut monitor));
-        monitor.looked()
-    });
+    monitors.map(|mut monitor| (symbolic.finds(reach, &mut monitor), monitor.looked()))
+}
+
+/// Three acceptors have six orders, so each state that is judged stands for at most six.
+#[test]
+fn states_that_differ_in_the_names_of_acceptors_are_judged_once() {
+    let [(finds_in_all, all), (finds_in_some, some)] = with_and_without_symmetry(PAXOS);
+    assert!(!finds_in_all && !finds_in_some);
     assert!(some < all && all <= 6 * some, "{some} of {all}");
+}
+
+/// These acceptors promise only once. So a dead end needs two of them that have promised, and a leader that has stepped down.
+#[test]
+fn symmetry_hides_no_dead_end() {
+    let rules = Rules { may_promise: |own, asked| own == Ballot::NONE || own == asked, ..PAXOS };
+    let [(finds_in_all, _), (finds_in_some, _)] = with_and_without_symmetry(rules);
+    assert!(finds_in_all && finds_in_some);
 }
 
 /// A primary that writes on is not enough: each follower must answer a read too.

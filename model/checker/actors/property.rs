@@ -132,7 +132,13 @@ pub(super) struct FactObserver<'p, A: Actor, H> {
 impl<A: Actor, H> Observer<A> for FactObserver<'_, A, H> {
     type Fact = u32;
 
-    fn core(&self, actor: usize, state: Option<&A::State>, saved: Option<&A::Storage>) -> Vec<u32> {
+    fn core(
+        &self,
+        actor: usize,
+        state: Option<&A::State>,
+        saved: Option<&A::Storage>,
+        _: &[A::Timer],
+    ) -> Vec<u32> {
         let mut facts = self.facts.of_actor(actor, state, saved);
         facts.extend(self.history.into_iter().flat_map(|it| self.facts.of(Part::History(it))));
         facts

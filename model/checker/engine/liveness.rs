@@ -99,11 +99,26 @@ pub fn cycle_start<A: CheckableActor>(universe: &mut Universe<A>, run: &Run) -> 
     }
     let start = passed.iter().position(|(earlier, ..)| *earlier == state)?;
     let cycle = &passed[start..];
-    let is_fair = |step: &&RunStep| step.cut.is_none() && step.stimulus != Stimulus::Crash;
-    let is_owed = |step: &RunStep| {
-        cycle.iter().all(|(_, possible, taken)| possible.contains(step) && *taken != step)
-    };
-    (!cycle[0].1.iter().filter(is_fair).any(is_owed)).then_some(start)
+    let is_fair = |step: &RunStep| step.cut.is_none() && step.stimulus != Stimulus::Crash;
+    let duties = cycle.iter().map(|(_, possible, _)| possible.iter().copied().filter(is_fair));
+    owes_nothing(duties, cycle.iter().map(|(.., taken)| **taken)).then_some(start)
+}
+
+/// Returns true if it is fair to stay among some states for ever. `duties` has the fair actions that are possible in each
+/// of them. Each action that is possible in all must be `taken`.
+fn owes_nothing<T: PartialEq>(
+    mut duties: impl Iterator<Item = impl Iterator<Item = T>>,
+    taken: impl Iterator<Item = T>,
+) -> bool {
+    let mut owed: Vec<T> = duties.next().into_iter().flatten().collect();
+    for here in duties {
+        let here: Vec<T> = here.collect();
+        owed.retain(|action| here.contains(action));
+    }
+    for action in taken {
+        owed.retain(|other| *other != action);
+    }
+    owed.is_empty()
 }
 
 impl<A: CheckableActor> Builder<'_, A> {
@@ -237,20 +252,9 @@ impl Graph {
 
     fn allows_fair_run(&self, part: &[u32]) -> bool {
         let inside = |state: &u32| part.binary_search(state).is_ok();
-        // The fair actions that are possible in every state of this part.
-        let mut owed = self.duties(part[0]);
-        for state in part.iter().skip(1) {
-            let here = self.duties(*state);
-            owed.retain(|action| here.contains(action));
-        }
-        for state in part {
-            for (action, to) in &self.edges[*state as usize] {
-                if inside(to) {
-                    owed.remove(action);
-                }
-            }
-        }
-        owed.is_empty()
+        let edges = part.iter().flat_map(|state| &self.edges[*state as usize]);
+        let taken = edges.filter(|(_, to)| inside(to)).map(|(action, _)| *action);
+        owes_nothing(part.iter().map(|state| self.duties(*state).into_iter()), taken)
     }
 }
 

@@ -79,25 +79,15 @@ impl<F> FromIterator<Option<F>> for Judged<F> {
 pub trait Observer<A: Actor> {
     type Fact: Clone + Ord + Hash;
 
-    /// Returns the facts of an actor's storage and of its local state. The argument `state` is `None` while the actor
-    /// is down.
+    /// Returns the facts of an actor's local state, of its storage, and of the timers that are set. The argument `state`
+    /// is `None` while the actor is down.
     fn core(
         &self,
         actor: usize,
         state: Option<&A::State>,
         storage: Option<&A::Storage>,
+        timers: &[A::Timer],
     ) -> Vec<Self::Fact>;
-
-    /// Like [`core`](Self::core), for an observer that also looks at the timers that are set.
-    fn core_with_timers(
-        &self,
-        actor: usize,
-        state: Option<&A::State>,
-        storage: Option<&A::Storage>,
-        _timers: &[A::Timer],
-    ) -> Vec<Self::Fact> {
-        self.core(actor, state, storage)
-    }
 
     /// Returns the facts of a sent message. The facts of a message do not depend on when the actor sent the message.
     fn message(&self, from: usize, to: usize, message: &A::Msg) -> Vec<Self::Fact>;
@@ -275,7 +265,7 @@ impl<A: CheckableActor, O: Observer<A>> Monitor<A, O> {
         }
         let (state, storage) = universe.view(actor, core);
         let timers: Vec<A::Timer> = universe.timers(actor, core).cloned().collect();
-        let facts = self.observer.core_with_timers(actor, state, storage, &timers);
+        let facts = self.observer.core(actor, state, storage, &timers);
         let facts = self.number(facts);
         self.cores.insert((actor, core), facts);
         facts

@@ -19,9 +19,9 @@ use self::probes::{acceptor, candidate, catch_up, primary, queue};
 use self::unbounded::{Local, Subject};
 use super::facts::{Fact, Facts, Topic};
 use super::properties::{Find, Kind, Property};
-use super::system::System;
+use super::system::{Bounds, System};
 use crate::model::checker::engine::observe::Judged;
-use crate::paxos::{Members, Reductions};
+use crate::paxos::{Members, Reductions, Timer};
 
 macro_rules! probes {
     ($($name:literal: $probe:path,)*) => {
@@ -71,6 +71,26 @@ pub fn properties() -> impl Iterator<Item = &'static Property> {
 pub fn properties_of(system: &System) -> impl Iterator<Item = &'static Property> + use<> {
     let is_member = system.bounds.reductions == Reductions::NONE;
     PROBES.iter().chain(is_member.then_some(&NO_DEAD_END))
+}
+
+/// Returns why a probe may have nothing to judge within these bounds. Any other probe that judges nothing fails the check.
+pub(super) fn why_left_out(property: &Property, bounds: &Bounds) -> Option<&'static str> {
+    let has_backlogs = bounds.leaders.iter().any(|leader| leader.timers.contains(&Timer::Apply));
+    let has_peers = match bounds.epochs {
+        Some(epochs) => epochs.leaders > 1 || epochs.closes.iter().any(|it| it.leaders.len() > 1),
+        None => bounds.leaders.len() > 1,
+    };
+    match property.name {
+        "what is known is applied" if !has_backlogs => Some("leaders apply each decree at once"),
+        "heartbeats go on" | "a follower asks" | "a primary answers" if !has_peers => {
+            Some("no epoch has two leaders")
+        }
+        "nobody overtakes" if bounds.waiting < 2 => Some("only one command may wait"),
+        // The bounds do not tell these two. A test asserts that some system has such states.
+        "a gap is proposed" => Some("no primary finds a gap"),
+        "a follower learns" => Some("no leader follows another"),
+        _ => None,
+    }
 }
 
 fn run_probe(facts: &Facts, probe: fn(Subject) -> Judged<String>) -> Judged<String> {

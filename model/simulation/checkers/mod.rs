@@ -5,6 +5,7 @@
 //! | [`steps`] | each step of an actor, against the model's properties and the proved specification |
 //! | [`messages`], [`trimming`] | an actor hears only what was sent, and the log is trimmed only below enough snapshots |
 //! | [`delivery`] | what an actor sends again and again is heard, as the proof of progress assumes |
+//! | [`order`] | a leader queues commands in the order of their arrival, as that proof assumes too |
 //! | [`turns`] | a role keeps its invariants and bounds, and rests when it has nothing to do |
 //! | [`states`] | an actor takes nothing back, and its state machine follows from its log |
 //! | [`disks`], [`files`] | a role that starts from a copy of its disk finds all that it relies on, old files go, and damaged ones are not offered |
@@ -26,6 +27,7 @@ pub mod files;
 pub mod ledger;
 pub mod messages;
 pub mod metrics;
+pub mod order;
 pub mod progress;
 pub mod quorums;
 pub mod quota;
@@ -49,6 +51,7 @@ use self::files::FileChecker;
 use self::ledger::Ledger;
 use self::messages::MessageChecker;
 use self::metrics::MetricsChecker;
+use self::order::OrderChecker;
 use self::progress::ProgressChecker;
 use self::quota::QuotaChecker;
 use self::refusals::RefusalChecker;
@@ -83,6 +86,7 @@ pub struct Checkers {
     pub steps: StepChecker,
     pub messages: MessageChecker,
     pub delivery: DeliveryChecker,
+    pub order: OrderChecker,
     pub turns: TurnChecker,
     pub states: StateChecker,
     pub disks: DiskChecker,
@@ -109,6 +113,7 @@ impl Checkers {
             steps: StepChecker::new(founders, &cluster.past, cases),
             messages: MessageChecker::new(cluster),
             delivery: DeliveryChecker::default(),
+            order: OrderChecker::default(),
             turns: TurnChecker::new(cluster, expectations.largest_command),
             states: StateChecker::default(),
             disks: DiskChecker::new(cluster, random),
@@ -132,12 +137,14 @@ impl Checkers {
         mut trace: impl FnMut(&Step),
     ) -> Result<(), Failure> {
         let quota = self.quota.check(cluster, turn);
+        let order = self.order.check(cluster, turn, &self.steps);
         for step in turn.steps.drain(..) {
             trace(&step);
             self.ledger.learn(&step.learned, cluster.now())?;
             self.steps.check(step)?;
         }
         quota?;
+        order?;
         self.messages.check_turn(cluster, turn)?;
         self.delivery.observe(turn, cluster.now());
         self.turns.check(cluster, turn)?;

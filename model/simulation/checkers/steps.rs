@@ -99,6 +99,11 @@ impl StepChecker {
         result
     }
 
+    /// Returns true if some leader has got this command in a step that was checked.
+    pub(super) fn was_submitted(&self, command: &Command) -> bool {
+        self.submitted.contains(command)
+    }
+
     /// Returns the number of epochs that were closed.
     pub fn closed(&self) -> u32 {
         self.epochs.len() as u32 - 1

@@ -366,7 +366,7 @@ impl Actor for Role {
 impl Observer<Role> for Sign {
     type Fact = Sign;
 
-    fn core(&self, _: usize, state: Option<&State>, _: Option<&()>) -> Vec<Sign> {
+    fn core(&self, _: usize, state: Option<&State>, _: Option<&()>, _: &[Event]) -> Vec<Sign> {
         Vec::from_iter(state.and_then(|state| state.sign))
     }
 

@@ -23,14 +23,13 @@ impl State {
     }
 
     /// Returns the commands that have no instance yet, from the front of the queue on.
-    pub fn queue(&self) -> Vec<RequestId> {
-        match &self.stance {
-            Stance::Follower(_) => Vec::new(),
+    pub fn queued(&self) -> impl Iterator<Item = RequestId> {
+        let pending = match &self.stance {
+            Stance::Follower(_) => None,
             Stance::Candidate(Candidate { pending, .. })
-            | Stance::Primary(Primary { pending, .. }) => {
-                pending.waiting.iter().map(|command| command.id).collect()
-            }
-        }
+            | Stance::Primary(Primary { pending, .. }) => Some(pending),
+        };
+        pending.into_iter().flat_map(|pending| pending.waiting.iter()).map(|command| command.id)
     }
 
     /// Returns true if this leader is primary, and the instance may have votes under earlier ballots.

@@ -84,7 +84,7 @@ impl Wanted {
 impl Observer<Toy> for Wanted {
     type Fact = usize;
 
-    fn core(&self, _: usize, state: Option<&usize>, saved: Option<&usize>) -> Vec<usize> {
+    fn core(&self, _: usize, state: Option<&usize>, saved: Option<&usize>, _: &[()]) -> Vec<usize> {
         Self::facts(state, saved)
     }
 
@@ -471,7 +471,7 @@ struct Down;
 impl Observer<Toy> for Down {
     type Fact = ();
 
-    fn core(&self, _: usize, state: Option<&usize>, _: Option<&usize>) -> Vec<()> {
+    fn core(&self, _: usize, state: Option<&usize>, _: Option<&usize>, _: &[()]) -> Vec<()> {
         if state.is_none() { vec![()] } else { vec![] }
     }
 
@@ -498,7 +498,7 @@ struct Anything;
 impl Observer<Toy> for Anything {
     type Fact = ();
 
-    fn core(&self, _: usize, _: Option<&usize>, _: Option<&usize>) -> Vec<()> {
+    fn core(&self, _: usize, _: Option<&usize>, _: Option<&usize>, _: &[()]) -> Vec<()> {
         vec![]
     }
 

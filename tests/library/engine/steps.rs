@@ -47,7 +47,7 @@ impl WantedStep {
 impl Observer<Toy> for WantedStep {
     type Fact = usize;
 
-    fn core(&self, _: usize, state: Option<&usize>, saved: Option<&usize>) -> Vec<usize> {
+    fn core(&self, _: usize, state: Option<&usize>, saved: Option<&usize>, _: &[()]) -> Vec<usize> {
         Wanted::facts(state, saved)
     }
 

@@ -195,8 +195,14 @@ struct Behind(PropertyObserver);
 impl Observer<Hosted> for Behind {
     type Fact = Fact;
 
-    fn core(&self, actor: usize, host: Option<&Host>, storage: Option<&Storage>) -> Vec<Fact> {
-        Observer::<Node>::core(&self.0, actor, host.map(|host| &host.actor), storage)
+    fn core(
+        &self,
+        actor: usize,
+        host: Option<&Host>,
+        storage: Option<&Storage>,
+        timers: &[Timer],
+    ) -> Vec<Fact> {
+        Observer::<Node>::core(&self.0, actor, host.map(|host| &host.actor), storage, timers)
     }
 
     fn message(&self, from: usize, to: usize, packet: &Packet) -> Vec<Fact> {
@@ -232,7 +238,13 @@ struct Signs(Vec<Hosted>, fn(&BTreeSet<Sign>) -> bool);
 impl Observer<Hosted> for Signs {
     type Fact = Sign;
 
-    fn core(&self, actor: usize, host: Option<&Host>, _: Option<&Storage>) -> Vec<Sign> {
+    fn core(
+        &self,
+        actor: usize,
+        host: Option<&Host>,
+        _: Option<&Storage>,
+        _: &[Timer],
+    ) -> Vec<Sign> {
         let own = host.and_then(|host| match &host.actor {
             State::Leader(leader) => {
                 Some(Sign::Kept(actor.into(), leader.snapshots().kept_until()))

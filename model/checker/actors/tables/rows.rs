@@ -122,8 +122,11 @@ impl<A: Checkable, C, H: History> Tables<'_, A, C, H> {
                 let observer = watch.observer();
                 let facts = match table {
                     0 => {
-                        let Local { actor, state, storage, is_down, .. } = &self.locals[part];
-                        observer.core(*actor, (!is_down).then_some(&**state), storage.as_ref())
+                        let Local { actor, state, timers, storage, is_down, .. } =
+                            &self.locals[part];
+                        let state = (!is_down).then_some(&**state);
+                        let timers: Vec<_> = timers.iter().cloned().collect();
+                        observer.core(*actor, state, storage.as_ref(), &timers)
                     }
                     1 => {
                         let all = self.lists[part].iter().map(|it| &self.messages[*it as usize]);

@@ -39,7 +39,8 @@ pub(crate) fn proposes_command(subject: Subject) -> Judged<String> {
             break;
         }
         let is_open = primary.proposal(ballot, end).is_some();
-        match primary.state().queue().first() {
+        let front = primary.state().queued().next();
+        match front {
             Some(command) if !is_open => each.push(Some(format!(
                 "{command} waits, and {} proposes nothing at {end}, where its log ends",
                 primary.name()

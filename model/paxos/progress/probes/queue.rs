@@ -31,10 +31,10 @@ fn drain(mut primary: ProbedLeader, ballot: Ballot, arrived: &[RequestId]) -> Op
 /// Gives a candidate or primary two new commands. Returns all commands that then wait, in the order of their arrival.
 fn with_commands(subject: Subject) -> Option<(Subject, Vec<RequestId>)> {
     let mut leader = ProbedLeader::of(subject)?;
-    let mut arrived = leader.state().queue();
+    let mut arrived: Vec<_> = leader.state().queued().collect();
     for client in 0..2 {
         let command = leader.submit(client);
-        arrived.extend(leader.state().queue().contains(&command).then_some(command));
+        arrived.extend(leader.state().queued().find(|queued| *queued == command));
     }
     Some((leader.subject, arrived)).filter(|(_, arrived)| !arrived.is_empty())
 }
@@ -77,7 +77,7 @@ pub(crate) fn loses_nothing(subject: Subject) -> Judged<String> {
     let each = arrived.iter().map(|command| {
         let has_instance = drained.proposed.contains(command) || drained.found.contains(command);
         let is_settled = drained.settled.contains(command);
-        unless(has_instance || is_settled || state.queue().contains(command), || {
+        unless(has_instance || is_settled || state.queued().any(|it| it == *command), || {
             format!("{command} leaves the queue of {} without an instance", drained.primary.name())
         })
     });
