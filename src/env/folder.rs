@@ -28,6 +28,11 @@ pub trait Medium: Debug + Send {
     /// Writes bytes at an offset of the file. Any gap between the end of the file and the offset is filled with zeros.
     fn write_at(&mut self, offset: usize, bytes: &[u8]) -> io::Result<()>;
 
+    /// Writes this many zeros at an offset, to make room for later writes.
+    fn write_zeros(&mut self, offset: usize, count: usize) -> io::Result<()> {
+        self.write_at(offset, &vec![0; count])
+    }
+
     /// Makes all written bytes durable. After an error, it is unknown which bytes are durable.
     fn sync(&mut self) -> io::Result<()>;
 }
@@ -303,6 +308,18 @@ impl Medium for File {
         files::write_at(self, offset as u64, bytes)
     }
 
+    /// Linux may cache the bytes of one write as one unit, and each later sync then examines all blocks of that unit. So
+    /// these writes are short.
+    fn write_zeros(&mut self, offset: usize, count: usize) -> io::Result<()> {
+        const ZEROS: usize = 64 << 10;
+        let zeros = vec![0; count.min(ZEROS)];
+        for done in (0..count).step_by(ZEROS) {
+            let rest = zeros.get(..count - done).unwrap_or(&zeros);
+            self.write_at(offset + done, rest)?;
+        }
+        Ok(())
+    }
+
     fn sync(&mut self) -> io::Result<()> {
         files::sync_contents(self)
     }
@@ -317,7 +334,7 @@ const PIECE: Limit = Limit::new(1 << 20, Site::SlowFilling, 48 << 10);
 /// The maximum time that a turn waits for a segment that is being prepared.
 pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(60);
 
-/// A file that is being filled with zeros, with one system call at a time.
+/// A file that is being filled with zeros, with one piece or one sync at a time.
 #[derive(Debug)]
 pub struct Filling {
     file: Box<dyn Medium>,
@@ -326,13 +343,12 @@ pub struct Filling {
     synced: usize,
     /// The number of zeros in one step.
     piece: usize,
-    zeros: Vec<u8>,
 }
 
 impl Filling {
     /// Starts to fill an empty file with `size` zeros.
     pub fn new(file: Box<dyn Medium>, size: usize) -> Self {
-        Filling { file, size, written: 0, synced: 0, piece: PIECE.usual, zeros: Vec::new() }
+        Filling { file, size, written: 0, synced: 0, piece: PIECE.usual }
     }
 
     pub fn buggified(self, buggify: Buggify) -> Self {
@@ -358,10 +374,7 @@ impl Filling {
             self.synced = self.written;
         } else {
             let piece = self.piece.min(self.size - self.written);
-            if self.zeros.len() != piece {
-                self.zeros = vec![0; piece];
-            }
-            self.file.write_at(self.written, &self.zeros)?;
+            self.file.write_zeros(self.written, piece)?;
             self.written += piece;
         }
         Ok(self.synced == self.size)
@@ -374,7 +387,7 @@ impl Filling {
 
     /// Fills the rest of the file with zeros at once, with a single disk sync.
     pub(crate) fn at_once(mut self) -> io::Result<Box<dyn Medium>> {
-        self.file.write_at(self.written, &vec![0; self.size - self.written])?;
+        self.file.write_zeros(self.written, self.size - self.written)?;
         self.file.sync()?;
         Ok(self.file)
     }
