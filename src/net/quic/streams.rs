@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quinn_proto::{Connection, Dir, ReadError, StreamEvent, StreamId, VarInt, WriteError};
+use smallvec::SmallVec;
 
 use super::config::DATAGRAM_BUFFER;
 use super::queue::{Lane, SendQueue, Ticket};
@@ -162,15 +163,19 @@ impl Streams {
         self.incoming_bytes -= frame.len();
         let mut stream = quic.recv_stream(id);
         let mut chunks = stream.read(true).ok()?;
+        let mut arrived = SmallVec::<[Bytes; 32]>::new();
         let end = loop {
             match chunks.next(usize::MAX) {
-                Ok(Some(chunk)) => frame.extend_from_slice(&chunk.bytes),
+                Ok(Some(chunk)) => arrived.push(chunk.bytes),
                 Ok(None) => break Ok(()),
                 Err(error) => break Err(error),
             }
         };
         // The caller transmits anyway.
         let _ = chunks.finalize();
+        // A frame that grew with each packet would be copied several times.
+        frame.reserve(arrived.iter().map(Bytes::len).sum());
+        arrived.iter().for_each(|bytes| frame.extend_from_slice(bytes));
         let fits = frame.len() <= MAX_DATAGRAM;
         match end {
             Ok(()) if fits => return Some(frame),
