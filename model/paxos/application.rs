@@ -82,7 +82,7 @@ impl StateMachine for Tally {
 
 /// The payload of a leader's own command with this number, if its commands are the pieces of [`LARGE`].
 pub(super) fn piece(number: u64) -> std::sync::Arc<[u8]> {
-    Piece::of(&LARGE, (0, 0), number as usize)
+    Piece::of(&LARGE, (0, 0), MAX_COMMAND, number as usize)
 }
 
 /// What a leader or a snapshot has made of the log.

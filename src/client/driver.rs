@@ -41,6 +41,7 @@ use super::net::{Inbox, Net};
 use crate::config::ClusterConfig;
 use crate::env::buggify::{Limit, Site};
 use crate::env::{LONGEST, earlier};
+use crate::membership::EVEN_SHARES_VERSION;
 use crate::membership::party::Party;
 use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::{
@@ -229,6 +230,7 @@ impl Driver {
         let pieces = PieceSettings {
             at_once: buggify.limit(PIECES_AT_ONCE),
             loses_pieces: buggify.has(Site::LostPieces),
+            ..PieceSettings::USUAL
         };
         Ok(Session::new(number, first, leaders, self.window).with_piece_settings(pieces))
     }
@@ -378,6 +380,9 @@ impl Driver {
         // The driver may not have run for long. An idle session gives up its old lease before it sends the command.
         if driven.timers.close.take_if(|at| *at <= now).is_some() {
             driven.session.close(&mut self.asking);
+        }
+        if wait.bytes > MAX_COMMAND && self.net.version() >= EVEN_SHARES_VERSION {
+            driven.session.use_even_shares();
         }
         let was_idle = driven.session.is_idle();
         if was_idle {

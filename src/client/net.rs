@@ -271,6 +271,11 @@ impl Net {
         self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the version of the protocol that the cluster is known to have reached.
+    pub(super) fn version(&self) -> u8 {
+        self.members().version
+    }
+
     pub(crate) fn place(&self, book: Vec<(Party, Address)>) {
         self.link.place(&self.me, &book);
     }

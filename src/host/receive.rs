@@ -10,8 +10,11 @@ use super::inbound::{Arrival, Content};
 use super::outbox::Input;
 use super::services::Services;
 use super::stop::Stop;
+use crate::membership::EVEN_SHARES_VERSION;
 use crate::membership::party::Party;
 use crate::net::udp::Transport;
+use crate::paxos::limits::MAX_COMMAND;
+use crate::paxos::pieces::Piece;
 use crate::paxos::{CommandRef, Message};
 use crate::status::Report;
 use crate::storage::journal::Journal;
@@ -229,6 +232,11 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 return;
             }
         }
+        // A leader of an earlier version would apply a piece with a longer share as a command, and so diverge.
+        if view.membership().version < EVEN_SHARES_VERSION && requests.iter().any(has_long_share) {
+            self.outbox.reject(Party::Client, &first.id);
+            return;
+        }
         let allowed = Services::apply_quota(src, requests, quota, view, &mut self.outbox);
         if allowed.is_empty() {
             return;
@@ -239,4 +247,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
         self.step(Input::Requests(src, &allowed));
     }
+}
+
+fn has_long_share(request: &CommandRef<'_>) -> bool {
+    Piece::decode(request.payload).is_some_and(|piece| piece.bytes.len() > MAX_COMMAND)
 }

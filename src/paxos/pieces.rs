@@ -4,11 +4,16 @@
 //! the whole command to the state machine. So the request for the last piece is the command's name, and has its outcome.
 //!
 //! ```text
-//! piece = label (192 bits), offset and size of the whole command (32 bits each), 32 KiB from that offset
+//! piece = label (192 bits), offset and size of the whole command (32 bits each), a share of it from that offset
 //! ```
 //!
-//! All numbers are little-endian. The last piece overlaps the one before. So each piece is longer than any other
-//! command: nothing else in a log looks like it, and leaders before 0.1.3 refuse it.
+//! All numbers are little-endian. All pieces of a command have an equal **share** of it, of at least 32 KiB, and the last
+//! one overlaps the one before. So each piece is longer than any other command: nothing else in a log looks like it, and
+//! leaders before 0.1.3 refuse it.
+//!
+//! A share of exactly 32 KiB wastes half a piece on average. From version 8 of the protocol on, a share may be
+//! [longer](Piece::even_share), so that the overlap is a few bytes. Version 7 would apply such a piece as a command, so a
+//! host gives it to its leader only in version 8.
 //!
 //! **Architecture invariant: half a command is never applied.** If leaders have dropped a piece to make room, the last
 //! piece has no effect, and its client begins again.
@@ -20,13 +25,15 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::invariants::{Invariants, holds};
-use super::limits::{MAX_COMMAND, MAX_JOINED, STORED_PIECES};
+use super::limits::{MAX_COMMAND, MAX_JOINED, MAX_SHARE, STORED_PIECES};
 use super::machine::Answer;
 use super::message::Instance;
 use super::rules::Rules;
 
-/// The size of a piece.
-pub const PIECE: usize = 32 + MAX_COMMAND;
+/// The size of a piece with the least share.
+pub const PIECE: usize = HEAD + MAX_COMMAND;
+
+const HEAD: usize = 32;
 
 /// The answer to a last piece that has had no effect. No real reply is too long at this length.
 pub const INCOMPLETE: Answer = Answer::TooLong(0);
@@ -47,40 +54,43 @@ pub struct Piece<'a> {
 }
 
 impl<'a> Piece<'a> {
-    /// The number of pieces of a command of this size.
-    pub fn count(whole: usize) -> usize {
-        whole.div_ceil(MAX_COMMAND)
+    /// Returns the share with which a command of this size needs one piece less, or else the least share.
+    ///
+    /// It leaves at least two pieces. A client relies on that to judge the refusal of a last piece.
+    pub fn even_share(whole: usize) -> usize {
+        let share = whole.div_ceil((whole / MAX_COMMAND).max(2));
+        if (MAX_COMMAND..=MAX_SHARE).contains(&share) { share } else { MAX_COMMAND }
     }
 
-    /// Encodes the piece with this index.
-    pub fn of(command: &[u8], (client, number): Label, index: usize) -> Arc<[u8]> {
-        let offset = (index * MAX_COMMAND).min(command.len().saturating_sub(MAX_COMMAND));
+    /// Encodes the piece with this index. The command has `command.len().div_ceil(share)` pieces.
+    pub fn of(command: &[u8], (client, number): Label, share: usize, index: usize) -> Arc<[u8]> {
+        let offset = (index * share).min(command.len().saturating_sub(share));
         let [at, whole] = [offset, command.len()].map(|it| (it as u32).to_le_bytes());
-        let bytes = command.get(offset..offset + MAX_COMMAND).unwrap_or_default();
+        let bytes = command.get(offset..offset + share).unwrap_or_default();
         [&client.to_le_bytes()[..], &number.to_le_bytes(), &at, &whole, bytes].concat().into()
     }
 
     /// Returns `None` unless the payload is a sound piece.
     #[inline]
     pub fn decode(payload: &'a [u8]) -> Option<Self> {
-        let (client, rest) = payload.split_first_chunk().filter(|_| payload.len() == PIECE)?;
+        if !(PIECE..=HEAD + MAX_SHARE).contains(&payload.len()) {
+            return None;
+        }
+        let (client, rest) = payload.split_first_chunk()?;
         let (number, rest) = rest.split_first_chunk()?;
         let (offset, rest) = rest.split_first_chunk()?;
         let (whole, bytes) = rest.split_first_chunk()?;
         let [offset, whole] = [offset, whole].map(|it| u32::from_le_bytes(*it) as usize);
         let label = (u128::from_le_bytes(*client), u64::from_le_bytes(*number));
-        let last =
-            whole.checked_sub(MAX_COMMAND).filter(|last| *last > 0 && whole <= MAX_JOINED)?;
-        (offset == last || offset < last && offset.is_multiple_of(MAX_COMMAND)).then_some(Piece {
-            label,
-            offset,
-            whole,
-            bytes,
-        })
+        let share = bytes.len();
+        let last = whole.checked_sub(share).filter(|last| *last > 0 && whole <= MAX_JOINED)?;
+        let has_share = share == MAX_COMMAND || share == Piece::even_share(whole);
+        let has_offset = offset == last || offset < last && offset.is_multiple_of(share);
+        (has_share && has_offset).then_some(Piece { label, offset, whole, bytes })
     }
 
     pub fn is_last(&self) -> bool {
-        self.offset + MAX_COMMAND == self.whole
+        self.offset + self.bytes.len() == self.whole
     }
 }
 
@@ -88,7 +98,7 @@ impl<'a> Piece<'a> {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Joined {
     NotYet,
-    Whole(Arc<[u8]>),
+    Whole(Vec<u8>),
     Incomplete,
 }
 
@@ -121,15 +131,17 @@ impl Pieces {
     pub fn add(&mut self, instance: Instance, piece: Piece<'_>, rules: &Rules) -> Joined {
         let key = (piece.label, piece.whole as u32);
         if piece.is_last() {
-            let parts = self.0.remove(&key).map(|partial| partial.parts).unwrap_or_default();
-            if !(rules.is_joined)(parts.len() + 1, Piece::count(piece.whole)) {
+            let share = piece.bytes.len();
+            let mut parts = self.0.remove(&key).map(|partial| partial.parts).unwrap_or_default();
+            parts.retain(|_, Part(bytes)| bytes.len() == share);
+            if !(rules.is_joined)(parts.len() + 1, piece.whole.div_ceil(share)) {
                 return Joined::Incomplete;
             }
-            let mut whole = Vec::with_capacity(piece.whole + MAX_COMMAND);
+            let mut whole = Vec::with_capacity(piece.whole);
             parts.values().for_each(|Part(bytes)| whole.extend_from_slice(bytes));
             whole.truncate(piece.offset);
             whole.extend_from_slice(piece.bytes);
-            return Joined::Whole(whole.into());
+            return Joined::Whole(whole);
         }
         let new = Partial { first: instance, latest: instance, parts: BTreeMap::new() };
         let partial = self.0.entry(key).or_insert(new);
@@ -156,7 +168,8 @@ impl Pieces {
 
     pub(super) fn invariants(&self) -> Invariants {
         let mut parts = self.0.values().flat_map(|partial| partial.parts.values());
-        holds(parts.all(|Part(bytes)| bytes.len() == MAX_COMMAND), "a piece has another size")?;
+        let is_share = |Part(bytes): &Part| (MAX_COMMAND..=MAX_SHARE).contains(&bytes.len());
+        holds(parts.all(is_share), "a piece has another size")?;
         holds(self.len() <= STORED_PIECES, "too many pieces are stored")
     }
 }
@@ -180,31 +193,58 @@ mod tests {
     }
 
     fn add(pieces: &mut Pieces, at: u64, command: &[u8], number: u64, index: usize) -> Joined {
-        let payload = Piece::of(command, (1, number), index);
-        let joined = pieces.add(Instance(at), Piece::decode(&payload).unwrap(), &PAXOS);
+        execute(pieces, at, &Piece::of(command, (1, number), MAX_COMMAND, index))
+    }
+
+    fn execute(pieces: &mut Pieces, at: u64, payload: &[u8]) -> Joined {
+        let joined = pieces.add(Instance(at), Piece::decode(payload).unwrap(), &PAXOS);
         assert_eq!(pieces.invariants(), Ok(()));
         joined
     }
 
     #[test]
     fn pieces_in_any_order_give_the_command_and_one_less_gives_nothing() {
-        for size in [MAX_COMMAND + 1, 2 * MAX_COMMAND, 2 * MAX_COMMAND + 1, MAX_JOINED] {
-            let (command, last) = (command(size), Piece::count(size) - 1);
+        let sizes = [MAX_COMMAND + 1, 2 * MAX_COMMAND, 2 * MAX_COMMAND + 1, 100_001, MAX_JOINED];
+        let cuts = sizes.map(|size| [(size, MAX_COMMAND), (size, Piece::even_share(size))]);
+        for &(size, share) in cuts.as_flattened() {
+            let (command, last) = (command(size), size.div_ceil(share) - 1);
+            let piece = |index| Piece::of(&command, (1, 0), share, index);
             for (first, joined) in [(0, Joined::Whole(command[..].into())), (1, Joined::Incomplete)]
             {
                 let pieces = &mut Pieces::default();
                 for index in (first..last).rev().chain(first..last) {
-                    assert_eq!(add(pieces, 0, &command, 0, index), Joined::NotYet);
+                    assert_eq!(execute(pieces, 0, &piece(index)), Joined::NotYet);
                 }
-                assert!(add(pieces, 0, &command, 0, last) == joined && pieces.is_empty(), "{size}");
+                assert!(execute(pieces, 0, &piece(last)) == joined && pieces.is_empty(), "{size}");
             }
+        }
+    }
+
+    #[test]
+    fn pieces_with_different_shares_give_nothing() {
+        let (command, pieces) = (command(100_000), &mut Pieces::default());
+        let even = Piece::even_share(command.len());
+        for (share, index) in [(even, 0), (MAX_COMMAND, 1)] {
+            execute(pieces, 0, &Piece::of(&command, (1, 0), share, index));
+        }
+        let last = Piece::of(&command, (1, 0), even, 2);
+        assert_eq!(execute(pieces, 0, &last), Joined::Incomplete);
+    }
+
+    #[test]
+    fn even_shares_of_four_pieces_or_more_overlap_by_less_than_a_byte_each() {
+        for whole in MAX_COMMAND + 1..=MAX_JOINED {
+            let share = Piece::even_share(whole);
+            let count = whole.div_ceil(share);
+            assert!(count >= 2 && (MAX_COMMAND..=MAX_SHARE).contains(&share), "{whole}");
+            assert!(whole < 4 * MAX_COMMAND || count * share - whole < count, "{whole}");
         }
     }
 
     #[test]
     fn the_oldest_commands_are_completed_and_abandoned_ones_make_room() {
         let (command, pieces) = (command(MAX_JOINED), &mut Pieces::default());
-        let last = Piece::count(MAX_JOINED) - 1;
+        let last = MAX_JOINED / MAX_COMMAND - 1;
         let in_turn = (0..last).flat_map(|index| (0..20).map(move |number| (number, index)));
         for (at, (number, index)) in (0..).zip(in_turn) {
             add(pieces, at, &command, number, index);
@@ -220,12 +260,14 @@ mod tests {
         #[test]
         fn only_a_piece_that_a_client_makes_is_decoded(
             offset in prop_oneof![any::<u32>(), (0..70_u32).prop_map(|it| it << 15)],
-            whole in prop_oneof![any::<u32>(), (0..70_u32).prop_map(|it| it << 15)],
+            whole in prop_oneof![any::<u32>(), (0..70_u32).prop_map(|it| it << 15), Just(100_000)],
+            share in prop_oneof![Just(MAX_COMMAND), Just(33_334), MAX_COMMAND - 1..=MAX_SHARE + 1],
         ) {
             let head = [offset, whole].map(u32::to_le_bytes);
-            let payload = [&[0; 24], head.as_flattened(), &[0; MAX_COMMAND]].concat();
+            let payload = [&[0; 24], head.as_flattened(), &vec![0; share]].concat();
             if let Some(Piece { offset, whole, .. }) = Piece::decode(&payload) {
-                let made = Piece::of(&vec![0; whole], (0, 0), offset.div_ceil(MAX_COMMAND));
+                let made = Piece::of(&vec![0; whole], (0, 0), share, offset.div_ceil(share));
+                prop_assert!([MAX_COMMAND, Piece::even_share(whole)].contains(&share));
                 prop_assert!(*made == payload && whole <= MAX_JOINED);
             }
         }

@@ -481,7 +481,8 @@ pub fn encode_one<T: Framed>(header: Header, message: &T) -> Result<Vec<u8>, Wir
 mod tests {
     use super::*;
     use crate::codec::tests::taken_by_bincode;
-    use crate::paxos::limits::{MAX_COMMAND, MAX_REPLY, PAGE};
+    use crate::paxos::limits::{MAX_COMMAND, MAX_REPLY, MAX_SHARE, PAGE};
+    use crate::paxos::pieces::Piece;
     use crate::paxos::{
         AcceptorId, Answer, Ballot, ClientId, Command, Decree, Done, Instance, LeaderId, RequestId,
         Vote,
@@ -579,7 +580,7 @@ mod tests {
 
     #[test]
     fn the_largest_page_of_the_largest_commands_fits_a_datagram() {
-        let payload: std::sync::Arc<[u8]> = vec![0; MAX_COMMAND].into();
+        let payload = Piece::of(&[0; 2 * MAX_SHARE], (0, 0), MAX_SHARE, 0);
         let client = ClientId { lease_start: Instance(u64::MAX), number: u128::MAX };
         let id = RequestId { client, sequence: u64::MAX };
         let decree = Decree::Command(Command { id, acknowledged: u64::MAX, payload });
@@ -615,12 +616,17 @@ mod tests {
     }
 
     #[test]
-    fn a_page_of_the_smallest_decrees_fits_a_datagram() {
+    fn a_page_of_the_smallest_decrees_fits_a_datagram_even_if_the_largest_ends_it() {
         let ballot = Ballot { round: u32::MAX, leader: LeaderId(u16::MAX) };
         let vote = Vote { instance: Instance(u64::MAX), ballot, decree: Decree::Noop };
         let count = PAGE.div_ceil(Decree::Noop.size());
         let (from, next) = (Instance(u64::MAX), None);
-        let promise = Message::Promise { ballot, from, votes: vec![vote; count], next, end: None };
+        let payload = Piece::of(&[0; 2 * MAX_SHARE], (0, 0), MAX_SHARE, 0);
+        let largest =
+            Decree::Command(Command { id: RequestId::default(), acknowledged: 0, payload });
+        let mut votes = vec![vote.clone(); count];
+        votes.push(Vote { decree: largest, ..vote });
+        let promise = Message::Promise { ballot, from, votes, next, end: None };
         assert!(encode_one(HEADERS, &promise).unwrap().len() <= MAX_DATAGRAM);
     }
 

@@ -29,6 +29,7 @@ mod model;
 mod overload;
 mod paper;
 mod peers;
+mod pieces;
 mod primary;
 mod progress;
 mod proof;

@@ -61,6 +61,8 @@ pub struct Cluster {
     pub port: u16,
     pub options: Vec<String>,
     kind: Kind,
+    /// The program of members with peers.
+    program: String,
     peer_scheme: &'static str,
     /// How clients connect, if the members need TLS of them.
     tls: Option<TlsConnector>,
@@ -86,6 +88,7 @@ impl Cluster {
             port: free_ports(),
             options,
             kind: Kind::Nodes,
+            program: PROGRAM.to_owned(),
             peer_scheme: "http",
             tls: None,
         }
@@ -119,6 +122,12 @@ impl Cluster {
     /// Lets the members start as those of etcd do.
     pub fn for_peers(mut self) -> Self {
         self.kind = Kind::Peers;
+        self
+    }
+
+    /// Lets the members with peers be another build of synod-etcd.
+    pub fn with_program(mut self, program: &str) -> Self {
+        self.program = program.to_owned();
         self
     }
 
@@ -167,7 +176,8 @@ impl Cluster {
             self.peer_url(n),
             list.join(",")
         );
-        self.spawn(n, PROGRAM, &line.split(' ').chain(more.iter().copied()).collect::<Vec<_>>());
+        let arguments: Vec<_> = line.split(' ').chain(more.iter().copied()).collect();
+        self.spawn(n, &self.program.clone(), &arguments);
     }
 
     pub fn wipe(&mut self, n: usize) {

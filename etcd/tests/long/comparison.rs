@@ -101,17 +101,26 @@ fn with_spread(rounds: impl Iterator<Item = f64>) -> String {
     format!("{median:.decimals$} ({lowest:.decimals$} to {highest:.decimals$})")
 }
 
-/// `SYNOD_LOAD` picks the loads whose names contain it.
+/// `SYNOD_LOAD` picks the loads whose names contain it. `SYNOD_BASELINE` is another build of synod-etcd, which takes the
+/// place of etcd.
 #[tokio::test]
 async fn loads_beside_etcd() {
     let wanted = std::env::var("SYNOD_LOAD").unwrap_or_default();
     let length = Duration::from_secs(setting("SYNOD_SECONDS", 3));
     let empty = || Cluster::empty(MEMBERS, OPTIONS).with_tls();
-    println!("\n| load | figure | etcd | synod-etcd | ratio |\n| --- | --- | ---: | ---: | ---: |");
+    let baseline = std::env::var("SYNOD_BASELINE").ok();
+    let peer = || match &baseline {
+        Some(program) => empty().for_peers().with_program(program),
+        None => empty().for_etcd(),
+    };
+    let heading = if baseline.is_some() { "baseline" } else { "etcd" };
+    println!(
+        "\n| load | figure | {heading} | synod-etcd | ratio |\n| --- | --- | ---: | ---: | ---: |"
+    );
     for (name, load) in LOADS.iter().filter(|(name, _)| name.contains(&wanted)) {
         let mut rounds = Vec::new();
         for _ in 0..setting("SYNOD_ROUNDS", 7) {
-            let theirs = load.measure(empty().for_etcd(), length).await;
+            let theirs = load.measure(peer(), length).await;
             let ours = load.measure(empty().for_peers(), length).await;
             rounds.push((theirs, ours));
         }

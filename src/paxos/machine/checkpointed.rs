@@ -64,7 +64,7 @@ pub(in crate::paxos) struct Checkpointed {
     /// The time at the checkpoint and each later time, with the instance from which it holds.
     times: Vec<(Instance, Duration)>,
     /// The large commands since the checkpoint, because their pieces may be from before it.
-    joined: BTreeMap<Instance, Arc<[u8]>>,
+    joined: BTreeMap<Instance, Arc<Vec<u8>>>,
 }
 
 pub(super) const KEPT: usize = 16;
@@ -160,7 +160,7 @@ impl Checkpointed {
         command: CommandRef<'_>,
     ) -> Result<(), Panicked> {
         let plain = Some(command.payload).filter(|payload| Piece::decode(payload).is_none());
-        let Some(payload) = plain.or(self.joined.get(&at).map(|whole| &**whole)) else {
+        let Some(payload) = plain.or(self.joined.get(&at).map(|whole| whole.as_slice())) else {
             return Ok(());
         };
         to.execute(self.context(at), CommandRef { payload, ..command }).map(drop)
@@ -209,7 +209,7 @@ impl Checkpointed {
         &mut self,
         instance: Instance,
         last: CommandRef<'_>,
-        whole: Arc<[u8]>,
+        whole: Vec<u8>,
         before: &[Instance],
         log: impl Fn(Instance) -> Option<CommandRef<'a>>,
         rules: &Rules,
@@ -217,7 +217,7 @@ impl Checkpointed {
         let answer =
             self.apply(instance, CommandRef { payload: &whole, ..last }, before, log, None, rules);
         if self.machine.applied.is_none() && answer != Answer::Panicked {
-            self.joined.insert(instance, whole);
+            self.joined.insert(instance, Arc::new(whole));
         }
         answer
     }

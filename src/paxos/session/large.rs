@@ -11,7 +11,7 @@ use crate::paxos::limits::{MAX_COMMAND, MAX_JOINED};
 use crate::paxos::message::RequestId;
 use crate::paxos::pieces::{INCOMPLETE, Label, Piece};
 
-/// How a session sends pieces. Only simulations have other settings than the [usual](Self::USUAL) ones.
+/// How a session sends pieces. Only simulations change the first two settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PieceSettings {
     /// The number of pieces of one command that are under way at a time. Usually all are, as far as the client's
@@ -19,11 +19,16 @@ pub struct PieceSettings {
     pub at_once: usize,
     /// True if some commands lack their first piece at the first attempt, as they do after an eviction.
     pub loses_pieces: bool,
+    /// True once the cluster is known to take [even shares](Piece::even_share).
+    pub has_even_shares: bool,
 }
 
 impl PieceSettings {
-    pub const USUAL: PieceSettings =
-        PieceSettings { at_once: MAX_JOINED / MAX_COMMAND, loses_pieces: false };
+    pub const USUAL: PieceSettings = PieceSettings {
+        at_once: MAX_JOINED / MAX_COMMAND,
+        loses_pieces: false,
+        has_even_shares: false,
+    };
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -33,6 +38,8 @@ pub(super) struct Large {
     /// The name for the last piece, if the command is resumed.
     pub(super) name: Option<RequestId>,
     label: Label,
+    /// The bytes of the command in each piece.
+    share: usize,
     /// True if the next piece goes under another label, so that it is taken and then missed.
     loses_piece: bool,
     /// The number of pieces that have been proposed.
@@ -42,8 +49,12 @@ pub(super) struct Large {
 }
 
 impl Large {
+    fn pieces(&self) -> usize {
+        self.command.len().div_ceil(self.share)
+    }
+
     fn is_at_last(&self) -> bool {
-        self.proposed == Piece::count(self.command.len())
+        self.proposed == self.pieces()
     }
 
     /// What it means for the command if a piece before the last one fails. An earlier process may have got further.
@@ -58,6 +69,11 @@ impl Large {
 }
 
 impl Session {
+    /// Gives later large commands even shares.
+    pub fn use_even_shares(&mut self) {
+        self.piece_settings.has_even_shares = true;
+    }
+
     pub(super) fn propose_large(
         &mut self,
         command: Arc<[u8]>,
@@ -68,7 +84,18 @@ impl Session {
         let (label, open) = ((self.number, handle.0), BTreeSet::new());
         // A resumed command has no second attempt.
         let loses_piece = self.piece_settings.loses_pieces && name.is_none() && self.apart % 3 == 1;
-        self.large.push(Large { handle, command, name, label, loses_piece, proposed: 0, open });
+        let is_even = self.piece_settings.has_even_shares;
+        let share = if is_even { Piece::even_share(command.len()) } else { MAX_COMMAND };
+        self.large.push(Large {
+            handle,
+            command,
+            name,
+            label,
+            share,
+            loses_piece,
+            proposed: 0,
+            open,
+        });
         self.go_on(idle, asking);
         handle
     }
@@ -105,7 +132,7 @@ impl Session {
     }
 
     fn propose_pieces(&mut self, mut large: Large, asking: &mut Asking) {
-        let last = Piece::count(large.command.len()) - 1;
+        let last = large.pieces() - 1;
         while large.proposed < last && large.open.len() < self.piece_settings.at_once
             || large.proposed == last && large.open.is_empty()
         {
@@ -113,7 +140,7 @@ impl Session {
             if std::mem::take(&mut large.loses_piece) {
                 label.1 = self.number_apart().0;
             }
-            let piece = Piece::of(&large.command, label, large.proposed);
+            let piece = Piece::of(&large.command, label, large.share, large.proposed);
             large.open.insert(match large.name.filter(|_| large.proposed == last) {
                 Some(name) => self.send_again(name, piece, asking),
                 None => self.enqueue(Some(piece)),
