@@ -86,11 +86,8 @@ pub fn check(
     let plan = Plan::new(held, system, backend);
     let to = &plan.judged;
     let report = match backend {
-        Backend::Stateright if held == Held::ToSpecification => {
+        Backend::Stateright if held != Held::ToProperties => {
             return Err(CheckError::StepsInStock(system.name));
-        }
-        Backend::Stateright if held == Held::ToProgress => {
-            return Err(CheckError::ProgressInStock(system.name));
         }
         Backend::Stateright => check_stock(system, to, progress)?,
         Backend::Explicit | Backend::Symmetry => check_explicit(system, to, backend, progress)?,

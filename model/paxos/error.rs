@@ -35,9 +35,8 @@ pub enum CheckError {
     #[error("stock Stateright cannot run mutant '{0}', whose machine is at fault; use a back end")]
     NotInStock(&'static str),
     #[error(
-        "stock Stateright does not look at steps, so it cannot hold '{0}' to the specification"
+        "stock Stateright does not look at steps, so it cannot hold '{0}' to the specification, or \
+         check its progress; use a back end"
     )]
     StepsInStock(&'static str),
-    #[error("stock Stateright cannot check the progress of '{0}'; use a back end")]
-    ProgressInStock(&'static str),
 }

@@ -393,7 +393,7 @@ fn systems_and_mutants_are_held_to_the_proof_of_progress() {
 
     let output = synod(&["check", "--progress", "gap", "--backend", "stock"]);
     assert_eq!(output.status.code(), Some(1));
-    assert!(err(&output).contains("cannot check the progress"), "{}", err(&output));
+    assert!(err(&output).contains("check its progress"), "{}", err(&output));
 
     let output = synod(&["check", "--progress", "--mutant", "late-gap"]);
     assert_eq!(output.status.code(), Some(1));

@@ -62,6 +62,11 @@ fields! {
         histories_equal, failover_ms, seed, problem, folder, exchanges;
     lab::Verdict: acknowledged, unknown, lost, applied_twice, done_after_all, wrong_answers, histories_equal,
         out_of_order, doubt;
+    types::ClusterIdentity: id, name, machine, lease, reply_bytes, quorums, members, begins;
+    types::Command: id, acknowledged, payload;
+    types::JournalStats: bytes, used, entries, syncs, late_segments, last_sync_us, last_sync_ms_ago;
+    types::Network: datagram, together, buffer_wanted, buffer, dropped;
+    types::Page: asked, first, entries, first_unchosen;
 }
 
 variants! {
@@ -93,4 +98,17 @@ variants! {
     lab::ExperimentError: Processes, Client, StatusRequest, TooLong, Load, Stuck, Program, Histogram;
     lab::ProcessError: System { what, source }, Config, Member;
     lab::Told: Done, Rejected, Unknown;
+    types::CheckError: Members, Universe, Replay, NotShown, Panicked, Unfinished, Misnamed { mutant, missing }, NotAlike,
+        NotInStock, StepsInStock;
+    types::JournalError: Io { what, source }, Missing, HalfMade, Exists, OtherMember { found, expected }, OtherCluster {
+        differences }, Newer { file, version, known }, Unreadable { file, at, why }, SegmentSize, Damaged { file, at, why,
+        sound };
+    types::LoadError: Client, TooLong, Histogram, NoPrimary, Panicked;
+    types::MembersError: Nobody, TooMany { role, count, most }, Twice, Quorums;
+    types::Party: Client, Leader, Acceptor;
+    types::PeersError: Io, Damaged, Newer { version }, OtherMember, OtherCluster, OtherMachine { found, running };
+    types::QuorumError: Disjoint { phase1, phase2, acceptors }, DisjointSets { phase1, phase2 }, Unreachable { size,
+        acceptors }, Missing;
+    types::SnapshotError: File, Newer, Damaged, Foreign, Undecodable, Nobodys, Unsound, Machine, Outdated;
+    types::WireError: Short, Checksum, Version, Header, Kind, Decode, Count, Encode, NoStorage, Fragment, TooLarge;
 }
