@@ -14,7 +14,7 @@ use crate::setting;
 
 const NAMES: [&str; 2] = ["etcd", "synod-etcd"];
 
-async fn start(name: &str) -> Cluster {
+pub async fn start(name: &str) -> Cluster {
     if name == "etcd" {
         return Cluster::of_etcd(1, &[]).await;
     }
@@ -25,17 +25,17 @@ async fn start(name: &str) -> Cluster {
     cluster
 }
 
-fn rounds() -> u64 {
+pub fn rounds() -> u64 {
     setting("SYNOD_ROUNDS", 5)
 }
 
-fn median(mut times: Vec<Duration>) -> Duration {
+pub fn median(mut times: Vec<Duration>) -> Duration {
     times.sort();
     times[times.len() / 2]
 }
 
 /// Puts `count` keys in transactions, and returns the first revision.
-async fn fill(etcd: &Etcd, count: usize, put_of: impl Fn(usize) -> PutRequest) -> i64 {
+pub async fn fill(etcd: &Etcd, count: usize, put_of: impl Fn(usize) -> PutRequest) -> i64 {
     let first_revision = revision(&etcd.status().await.unwrap().header) + 1;
     for first in (0..count).step_by(125) {
         let success = (first..count.min(first + 125)).map(|n| put_of(n).into()).collect();
@@ -45,7 +45,7 @@ async fn fill(etcd: &Etcd, count: usize, put_of: impl Fn(usize) -> PutRequest) -
 }
 
 /// Opens a stream, and asks for all these watchers at once.
-async fn open(etcd: &Etcd, mut requests: impl Iterator<Item = WatchCreateRequest>) -> Stream {
+pub async fn open(etcd: &Etcd, mut requests: impl Iterator<Item = WatchCreateRequest>) -> Stream {
     let mut stream = etcd.0.open(WATCH, &create(requests.next().unwrap())).await.unwrap();
     for request in requests {
         stream.send(&create(request));

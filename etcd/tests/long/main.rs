@@ -8,6 +8,7 @@ mod floods;
 mod kubernetes_load;
 mod load;
 mod round_trip;
+mod scaling;
 mod speed;
 mod surplus;
 mod timing;

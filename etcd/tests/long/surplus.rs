@@ -99,9 +99,12 @@ async fn transactions_keep_out_no_other_call() {
 }
 
 #[tokio::test]
-async fn members_with_one_port_keep_out_no_other_call() {
-    other_calls_are_served(Cluster::of_peers(3, LARGE_QUOTA).await, 60, MIB, false).await;
-    other_calls_are_served(Cluster::of_peers(3, LARGE_QUOTA).await, 2000, 32_000, true).await;
+async fn members_with_one_port_and_certificates_keep_out_no_other_call() {
+    for (writers, value, as_txn) in [(60, MIB, false), (2000, 32_000, true)] {
+        let mut cluster = Cluster::empty(3, LARGE_QUOTA).for_peers().with_tls();
+        cluster.start_all().await;
+        other_calls_are_served(cluster, writers, value, as_txn).await;
+    }
 }
 
 #[tokio::test]

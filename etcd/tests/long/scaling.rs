@@ -1,0 +1,96 @@
+//! With ten times the keys, watchers or connections, a member needs about ten times the processor time and the memory.
+
+use std::time::Duration;
+
+use rustix::process::{Resource, getrlimit, setrlimit};
+use synod_etcd::api::*;
+use synod_etcd::client::Stream;
+
+use crate::common::cluster::*;
+use crate::common::*;
+use crate::load::{fill, median, open, rounds, start};
+
+/// Each item of the larger job may cost this many times as much. Trees get deeper, and caches miss more often. A cost that
+/// grew with the square would give 10.
+const MAX_GROWTH: f64 = 2.0;
+
+#[derive(Clone, Copy, Debug)]
+enum Job {
+    /// Writes keys, and lists them.
+    Keys,
+    /// Creates watchers, and gives each an event.
+    Watchers,
+    /// Opens connections, and watches a key on each, which then changes.
+    Connections,
+}
+
+fn key(number: usize) -> String {
+    format!("key{number:08}")
+}
+
+fn watcher(number: usize) -> WatchCreateRequest {
+    WatchCreateRequest { key: bytes(&key(number)), ..default() }
+}
+
+impl Job {
+    /// Returns the streams that must stay open while the memory is measured.
+    async fn run(self, cluster: &Cluster, count: usize) -> Vec<Stream> {
+        let etcd = cluster.client(0).await;
+        let mut streams = Vec::new();
+        match self {
+            Job::Keys => {}
+            Job::Watchers => streams.push(open(&etcd, (0..count).map(watcher)).await),
+            Job::Connections => {
+                for number in 0..count {
+                    streams
+                        .push(open(&cluster.client(0).await, [watcher(number)].into_iter()).await);
+                }
+            }
+        }
+        let each = count.checked_div(streams.len()).unwrap_or(0);
+        for stream in &mut streams {
+            for _ in 0..each {
+                assert!(next(stream).await.created);
+            }
+        }
+        fill(&etcd, count, |number| put(&key(number), [7; 64])).await;
+        for stream in &mut streams {
+            for _ in 0..each {
+                assert_eq!(next(stream).await.events.len(), 1);
+            }
+        }
+        assert_eq!(etcd.range(get_all()).await.unwrap().kvs.len(), count);
+        streams
+    }
+
+    /// Returns the median of the processor time, and the megabytes by which the member has grown in the last round.
+    async fn measure(self, count: usize) -> (Duration, u64) {
+        let mut times = Vec::new();
+        let mut grown = 0;
+        for _ in 0..rounds() {
+            let cluster = start("synod-etcd").await;
+            let time = cluster.processor_time(0);
+            let memory = cluster.memory(0, "RssAnon");
+            let _streams = self.run(&cluster, count).await;
+            times.push(cluster.processor_time(0) - time);
+            grown = cluster.memory(0, "RssAnon").saturating_sub(memory);
+        }
+        (median(times), grown)
+    }
+}
+
+#[tokio::test]
+async fn costs_grow_no_faster_than_the_job() {
+    let mut files = getrlimit(Resource::Nofile);
+    files.current = files.maximum;
+    setrlimit(Resource::Nofile, files).unwrap();
+    for (job, count) in [(Job::Keys, 50_000), (Job::Watchers, 10_000), (Job::Connections, 800)] {
+        let (time, memory) = job.measure(count).await;
+        let (more_time, more_memory) = job.measure(10 * count).await;
+        println!(
+            "{job:?}: {count} take {time:.2?} and {memory} MB, ten times as many {more_time:.2?} and {more_memory} MB"
+        );
+        assert!(more_time <= time.mul_f64(10.0 * MAX_GROWTH));
+        assert!(more_memory as f64 <= 10.0 * MAX_GROWTH * memory as f64);
+    }
+}
