@@ -41,7 +41,7 @@ use super::net::{Inbox, Net};
 use crate::config::ClusterConfig;
 use crate::env::buggify::{Limit, Site};
 use crate::env::{LONGEST, earlier};
-use crate::membership::EVEN_SHARES_VERSION;
+use crate::membership::EVEN_STRIDES_VERSION;
 use crate::membership::party::Party;
 use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::{
@@ -381,8 +381,8 @@ impl Driver {
         if driven.timers.close.take_if(|at| *at <= now).is_some() {
             driven.session.close(&mut self.asking);
         }
-        if wait.bytes > MAX_COMMAND && self.net.version() >= EVEN_SHARES_VERSION {
-            driven.session.use_even_shares();
+        if wait.bytes > MAX_COMMAND && self.net.version() >= EVEN_STRIDES_VERSION {
+            driven.session.use_even_strides();
         }
         let was_idle = driven.session.is_idle();
         if was_idle {

@@ -10,7 +10,7 @@ use super::inbound::{Arrival, Content};
 use super::outbox::Input;
 use super::services::Services;
 use super::stop::Stop;
-use crate::membership::EVEN_SHARES_VERSION;
+use crate::membership::EVEN_STRIDES_VERSION;
 use crate::membership::party::Party;
 use crate::net::udp::Transport;
 use crate::paxos::limits::MAX_COMMAND;
@@ -232,8 +232,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 return;
             }
         }
-        // A leader of an earlier version would apply a piece with a longer share as a command, and so diverge.
-        if view.membership().version < EVEN_SHARES_VERSION && requests.iter().any(has_long_share) {
+        // A leader of an earlier version would apply a piece with a longer stride as a command, and so diverge.
+        if view.membership().version < EVEN_STRIDES_VERSION && requests.iter().any(has_long_stride)
+        {
             self.outbox.reject(Party::Client, &first.id);
             return;
         }
@@ -249,6 +250,6 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     }
 }
 
-fn has_long_share(request: &CommandRef<'_>) -> bool {
+fn has_long_stride(request: &CommandRef<'_>) -> bool {
     Piece::decode(request.payload).is_some_and(|piece| piece.bytes.len() > MAX_COMMAND)
 }

@@ -24,8 +24,8 @@ pub const OLDEST_VERSION: u8 = 7;
 /// The newest version that this program speaks. New clusters begin with it.
 pub const NEWEST_VERSION: u8 = 8;
 
-/// The first version whose leaders understand [even shares](crate::paxos::pieces::Piece::even_share).
-pub const EVEN_SHARES_VERSION: u8 = 8;
+/// The first version whose leaders understand [even strides](crate::paxos::pieces::Piece::even_stride).
+pub const EVEN_STRIDES_VERSION: u8 = 8;
 
 /// One role of a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ pub const MAX_COMMAND: usize = 32 * 1024;
 pub const MAX_JOINED: usize = 2 << 20;
 
 /// The maximum number of bytes of such a command in one piece.
-pub const MAX_SHARE: usize = 40 * 1024;
+pub const MAX_STRIDE: usize = 40 * 1024;
 
 /// The maximum number of pieces that wait for the rest of their commands: 32 to 40 MiB. It decides which commands are applied,
 /// so it never changes.
@@ -61,7 +61,7 @@ pub const LOG_SLACK: u64 = 64 << 20;
 const OVERHEAD: usize = 256;
 
 /// The last decree of a page may exceed the page's limit, by at most its own size.
-const _: () = assert!(PAGE + MAX_SHARE + OVERHEAD <= MAX_DATAGRAM);
+const _: () = assert!(PAGE + MAX_STRIDE + OVERHEAD <= MAX_DATAGRAM);
 const _: () = assert!(MAX_REPLY + OVERHEAD <= MAX_DATAGRAM);
 
 /// The limits that no configuration changes. Only simulations have other values than the default, so that a light load

@@ -4,15 +4,15 @@
 //! the whole command to the state machine. So the request for the last piece is the command's name, and has its outcome.
 //!
 //! ```text
-//! piece = label (192 bits), offset and size of the whole command (32 bits each), a share of it from that offset
+//! piece = label (192 bits), offset and size of the whole command (32 bits each), its bytes from that offset on
 //! ```
 //!
-//! All numbers are little-endian. All pieces of a command have an equal **share** of it, of at least 32 KiB, and the last
-//! one overlaps the one before. So each piece is longer than any other command: nothing else in a log looks like it, and
-//! leaders before 0.1.3 refuse it.
+//! All numbers are little-endian. All pieces of a command have equally many of its bytes. That number is the **stride**,
+//! and is at least 32 KiB. The last piece overlaps the one before. So each piece is longer than any other command: nothing
+//! else in a log looks like it, and leaders before 0.1.3 refuse it.
 //!
-//! A share of exactly 32 KiB wastes half a piece on average. From version 8 of the protocol on, a share may be
-//! [longer](Piece::even_share), so that the overlap is a few bytes. Version 7 would apply such a piece as a command, so a
+//! A stride of exactly 32 KiB wastes half a piece on average. From version 8 of the protocol on, a stride may be
+//! [longer](Piece::even_stride), so that the overlap is a few bytes. Version 7 would apply such a piece as a command, so a
 //! host gives it to its leader only in version 8.
 //!
 //! **Architecture invariant: half a command is never applied.** If leaders have dropped a piece to make room, the last
@@ -25,12 +25,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::invariants::{Invariants, holds};
-use super::limits::{MAX_COMMAND, MAX_JOINED, MAX_SHARE, STORED_PIECES};
+use super::limits::{MAX_COMMAND, MAX_JOINED, MAX_STRIDE, STORED_PIECES};
 use super::machine::Answer;
 use super::message::Instance;
 use super::rules::Rules;
 
-/// The size of a piece with the least share.
+/// The size of a piece with the least stride.
 pub const PIECE: usize = HEAD + MAX_COMMAND;
 
 const HEAD: usize = 32;
@@ -54,26 +54,26 @@ pub struct Piece<'a> {
 }
 
 impl<'a> Piece<'a> {
-    /// Returns the share with which a command of this size needs one piece less, or else the least share.
+    /// Returns the stride with which a command of this size needs one piece less, or else the least stride.
     ///
     /// It leaves at least two pieces. A client relies on that to judge the refusal of a last piece.
-    pub fn even_share(whole: usize) -> usize {
-        let share = whole.div_ceil((whole / MAX_COMMAND).max(2));
-        if (MAX_COMMAND..=MAX_SHARE).contains(&share) { share } else { MAX_COMMAND }
+    pub fn even_stride(whole: usize) -> usize {
+        let stride = whole.div_ceil((whole / MAX_COMMAND).max(2));
+        if (MAX_COMMAND..=MAX_STRIDE).contains(&stride) { stride } else { MAX_COMMAND }
     }
 
-    /// Encodes the piece with this index. The command has `command.len().div_ceil(share)` pieces.
-    pub fn of(command: &[u8], (client, number): Label, share: usize, index: usize) -> Arc<[u8]> {
-        let offset = (index * share).min(command.len().saturating_sub(share));
+    /// Encodes the piece with this index. The command has `command.len().div_ceil(stride)` pieces.
+    pub fn of(command: &[u8], (client, number): Label, stride: usize, index: usize) -> Arc<[u8]> {
+        let offset = (index * stride).min(command.len().saturating_sub(stride));
         let [at, whole] = [offset, command.len()].map(|it| (it as u32).to_le_bytes());
-        let bytes = command.get(offset..offset + share).unwrap_or_default();
+        let bytes = command.get(offset..offset + stride).unwrap_or_default();
         [&client.to_le_bytes()[..], &number.to_le_bytes(), &at, &whole, bytes].concat().into()
     }
 
     /// Returns `None` unless the payload is a sound piece.
     #[inline]
     pub fn decode(payload: &'a [u8]) -> Option<Self> {
-        if !(PIECE..=HEAD + MAX_SHARE).contains(&payload.len()) {
+        if !(PIECE..=HEAD + MAX_STRIDE).contains(&payload.len()) {
             return None;
         }
         let (client, rest) = payload.split_first_chunk()?;
@@ -82,11 +82,11 @@ impl<'a> Piece<'a> {
         let (whole, bytes) = rest.split_first_chunk()?;
         let [offset, whole] = [offset, whole].map(|it| u32::from_le_bytes(*it) as usize);
         let label = (u128::from_le_bytes(*client), u64::from_le_bytes(*number));
-        let share = bytes.len();
-        let last = whole.checked_sub(share).filter(|last| *last > 0 && whole <= MAX_JOINED)?;
-        let has_share = share == MAX_COMMAND || share == Piece::even_share(whole);
-        let has_offset = offset == last || offset < last && offset.is_multiple_of(share);
-        (has_share && has_offset).then_some(Piece { label, offset, whole, bytes })
+        let stride = bytes.len();
+        let last = whole.checked_sub(stride).filter(|last| *last > 0 && whole <= MAX_JOINED)?;
+        let has_stride = stride == MAX_COMMAND || stride == Piece::even_stride(whole);
+        let has_offset = offset == last || offset < last && offset.is_multiple_of(stride);
+        (has_stride && has_offset).then_some(Piece { label, offset, whole, bytes })
     }
 
     pub fn is_last(&self) -> bool {
@@ -131,10 +131,10 @@ impl Pieces {
     pub fn add(&mut self, instance: Instance, piece: Piece<'_>, rules: &Rules) -> Joined {
         let key = (piece.label, piece.whole as u32);
         if piece.is_last() {
-            let share = piece.bytes.len();
+            let stride = piece.bytes.len();
             let mut parts = self.0.remove(&key).map(|partial| partial.parts).unwrap_or_default();
-            parts.retain(|_, Part(bytes)| bytes.len() == share);
-            if !(rules.is_joined)(parts.len() + 1, piece.whole.div_ceil(share)) {
+            parts.retain(|_, Part(bytes)| bytes.len() == stride);
+            if !(rules.is_joined)(parts.len() + 1, piece.whole.div_ceil(stride)) {
                 return Joined::Incomplete;
             }
             let mut whole = Vec::with_capacity(piece.whole);
@@ -168,8 +168,8 @@ impl Pieces {
 
     pub(super) fn invariants(&self) -> Invariants {
         let mut parts = self.0.values().flat_map(|partial| partial.parts.values());
-        let is_share = |Part(bytes): &Part| (MAX_COMMAND..=MAX_SHARE).contains(&bytes.len());
-        holds(parts.all(is_share), "a piece has another size")?;
+        let is_stride = |Part(bytes): &Part| (MAX_COMMAND..=MAX_STRIDE).contains(&bytes.len());
+        holds(parts.all(is_stride), "a piece has another size")?;
         holds(self.len() <= STORED_PIECES, "too many pieces are stored")
     }
 }
@@ -205,10 +205,10 @@ mod tests {
     #[test]
     fn pieces_in_any_order_give_the_command_and_one_less_gives_nothing() {
         let sizes = [MAX_COMMAND + 1, 2 * MAX_COMMAND, 2 * MAX_COMMAND + 1, 100_001, MAX_JOINED];
-        let cuts = sizes.map(|size| [(size, MAX_COMMAND), (size, Piece::even_share(size))]);
-        for &(size, share) in cuts.as_flattened() {
-            let (command, last) = (command(size), size.div_ceil(share) - 1);
-            let piece = |index| Piece::of(&command, (1, 0), share, index);
+        let cuts = sizes.map(|size| [(size, MAX_COMMAND), (size, Piece::even_stride(size))]);
+        for &(size, stride) in cuts.as_flattened() {
+            let (command, last) = (command(size), size.div_ceil(stride) - 1);
+            let piece = |index| Piece::of(&command, (1, 0), stride, index);
             for (first, joined) in [(0, Joined::Whole(command[..].into())), (1, Joined::Incomplete)]
             {
                 let pieces = &mut Pieces::default();
@@ -221,23 +221,23 @@ mod tests {
     }
 
     #[test]
-    fn pieces_with_different_shares_give_nothing() {
+    fn pieces_with_different_strides_give_nothing() {
         let (command, pieces) = (command(100_000), &mut Pieces::default());
-        let even = Piece::even_share(command.len());
-        for (share, index) in [(even, 0), (MAX_COMMAND, 1)] {
-            execute(pieces, 0, &Piece::of(&command, (1, 0), share, index));
+        let even = Piece::even_stride(command.len());
+        for (stride, index) in [(even, 0), (MAX_COMMAND, 1)] {
+            execute(pieces, 0, &Piece::of(&command, (1, 0), stride, index));
         }
         let last = Piece::of(&command, (1, 0), even, 2);
         assert_eq!(execute(pieces, 0, &last), Joined::Incomplete);
     }
 
     #[test]
-    fn even_shares_of_four_pieces_or_more_overlap_by_less_than_a_byte_each() {
+    fn even_strides_of_four_pieces_or_more_overlap_by_less_than_a_byte_each() {
         for whole in MAX_COMMAND + 1..=MAX_JOINED {
-            let share = Piece::even_share(whole);
-            let count = whole.div_ceil(share);
-            assert!(count >= 2 && (MAX_COMMAND..=MAX_SHARE).contains(&share), "{whole}");
-            assert!(whole < 4 * MAX_COMMAND || count * share - whole < count, "{whole}");
+            let stride = Piece::even_stride(whole);
+            let count = whole.div_ceil(stride);
+            assert!(count >= 2 && (MAX_COMMAND..=MAX_STRIDE).contains(&stride), "{whole}");
+            assert!(whole < 4 * MAX_COMMAND || count * stride - whole < count, "{whole}");
         }
     }
 
@@ -261,13 +261,13 @@ mod tests {
         fn only_a_piece_that_a_client_makes_is_decoded(
             offset in prop_oneof![any::<u32>(), (0..70_u32).prop_map(|it| it << 15)],
             whole in prop_oneof![any::<u32>(), (0..70_u32).prop_map(|it| it << 15), Just(100_000)],
-            share in prop_oneof![Just(MAX_COMMAND), Just(33_334), MAX_COMMAND - 1..=MAX_SHARE + 1],
+            stride in prop_oneof![Just(MAX_COMMAND), Just(33_334), MAX_COMMAND - 1..=MAX_STRIDE + 1],
         ) {
             let head = [offset, whole].map(u32::to_le_bytes);
-            let payload = [&[0; 24], head.as_flattened(), &vec![0; share]].concat();
+            let payload = [&[0; 24], head.as_flattened(), &vec![0; stride]].concat();
             if let Some(Piece { offset, whole, .. }) = Piece::decode(&payload) {
-                let made = Piece::of(&vec![0; whole], (0, 0), share, offset.div_ceil(share));
-                prop_assert!([MAX_COMMAND, Piece::even_share(whole)].contains(&share));
+                let made = Piece::of(&vec![0; whole], (0, 0), stride, offset.div_ceil(stride));
+                prop_assert!([MAX_COMMAND, Piece::even_stride(whole)].contains(&stride));
                 prop_assert!(*made == payload && whole <= MAX_JOINED);
             }
         }

@@ -481,7 +481,7 @@ pub fn encode_one<T: Framed>(header: Header, message: &T) -> Result<Vec<u8>, Wir
 mod tests {
     use super::*;
     use crate::codec::tests::taken_by_bincode;
-    use crate::paxos::limits::{MAX_COMMAND, MAX_REPLY, MAX_SHARE, PAGE};
+    use crate::paxos::limits::{MAX_COMMAND, MAX_REPLY, MAX_STRIDE, PAGE};
     use crate::paxos::pieces::Piece;
     use crate::paxos::{
         AcceptorId, Answer, Ballot, ClientId, Command, Decree, Done, Instance, LeaderId, RequestId,
@@ -580,7 +580,7 @@ mod tests {
 
     #[test]
     fn the_largest_page_of_the_largest_commands_fits_a_datagram() {
-        let payload = Piece::of(&[0; 2 * MAX_SHARE], (0, 0), MAX_SHARE, 0);
+        let payload = Piece::of(&[0; 2 * MAX_STRIDE], (0, 0), MAX_STRIDE, 0);
         let client = ClientId { lease_start: Instance(u64::MAX), number: u128::MAX };
         let id = RequestId { client, sequence: u64::MAX };
         let decree = Decree::Command(Command { id, acknowledged: u64::MAX, payload });
@@ -621,7 +621,7 @@ mod tests {
         let vote = Vote { instance: Instance(u64::MAX), ballot, decree: Decree::Noop };
         let count = PAGE.div_ceil(Decree::Noop.size());
         let (from, next) = (Instance(u64::MAX), None);
-        let payload = Piece::of(&[0; 2 * MAX_SHARE], (0, 0), MAX_SHARE, 0);
+        let payload = Piece::of(&[0; 2 * MAX_STRIDE], (0, 0), MAX_STRIDE, 0);
         let largest =
             Decree::Command(Command { id: RequestId::default(), acknowledged: 0, payload });
         let mut votes = vec![vote.clone(); count];

@@ -1,15 +1,15 @@
-//! Tests that large commands have even shares in version 8 of the protocol, and never before it.
+//! Tests that large commands have even strides in version 8 of the protocol, and never before it.
 
 use super::machines::Sizes;
 use super::script::{NO_SNAPSHOTS, SECOND, Script, three_with};
-use crate::membership::EVEN_SHARES_VERSION;
+use crate::membership::EVEN_STRIDES_VERSION;
 use crate::model::simulation::cluster::settings::Settings;
 use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::pieces::Piece;
 use crate::paxos::{Answer, ClientId, Command, Message, RequestId};
 
 const WHOLE: usize = 100_000;
-const EVEN_SHARE: usize = 33_334;
+const EVEN_STRIDE: usize = 33_334;
 
 fn founded_in(version: u8) -> Script {
     let settings = three_with(3, NO_SNAPSHOTS, Sizes::default());
@@ -19,37 +19,37 @@ fn founded_in(version: u8) -> Script {
     cluster
 }
 
-/// Returns the share of each piece that was applied.
-fn shares(cluster: &Script) -> Vec<usize> {
+/// Returns the stride of each piece that was applied.
+fn strides(cluster: &Script) -> Vec<usize> {
     let applied = cluster.world.checkers.ledger.applied();
     applied.filter_map(|command| Some(Piece::decode(&command.payload)?.bytes.len())).collect()
 }
 
 #[test]
-fn a_client_chooses_the_shares_by_the_version_of_its_cluster() {
+fn a_client_chooses_the_strides_by_the_version_of_its_cluster() {
     let command: Vec<u8> = (0..WHOLE).map(|at| (at % 251) as u8).collect();
     let digest = Answer::Reply(blake3::hash(&command).as_bytes()[..].into());
     for (version, expected) in [
-        (EVEN_SHARES_VERSION - 1, vec![MAX_COMMAND; 4]),
-        (EVEN_SHARES_VERSION, vec![EVEN_SHARE; 3]),
+        (EVEN_STRIDES_VERSION - 1, vec![MAX_COMMAND; 4]),
+        (EVEN_STRIDES_VERSION, vec![EVEN_STRIDE; 3]),
     ] {
         let mut cluster = founded_in(version);
         assert_eq!(cluster.ask(&command), Some(digest.clone()));
-        assert_eq!(shares(&cluster), expected);
+        assert_eq!(strides(&cluster), expected);
     }
 }
 
 #[test]
-fn a_primary_takes_an_even_share_only_if_all_leaders_understand_it() {
+fn a_primary_takes_an_even_stride_only_if_all_leaders_understand_it() {
     for (version, expected) in
-        [(EVEN_SHARES_VERSION - 1, vec![]), (EVEN_SHARES_VERSION, vec![EVEN_SHARE])]
+        [(EVEN_STRIDES_VERSION - 1, vec![]), (EVEN_STRIDES_VERSION, vec![EVEN_STRIDE])]
     {
         let mut cluster = founded_in(version);
         let id = RequestId { client: ClientId::original(2), sequence: 0 };
-        let payload = Piece::of(&[7; WHOLE], (2, 0), EVEN_SHARE, 0);
+        let payload = Piece::of(&[7; WHOLE], (2, 0), EVEN_STRIDE, 0);
         let primary = cluster.primary();
         cluster.send(primary, &Message::Request(Command { id, acknowledged: 0, payload }));
         cluster.pass(SECOND);
-        assert_eq!(shares(&cluster), expected);
+        assert_eq!(strides(&cluster), expected);
     }
 }

@@ -19,15 +19,15 @@ pub struct PieceSettings {
     pub at_once: usize,
     /// True if some commands lack their first piece at the first attempt, as they do after an eviction.
     pub loses_pieces: bool,
-    /// True once the cluster is known to take [even shares](Piece::even_share).
-    pub has_even_shares: bool,
+    /// True once the cluster is known to take [even strides](Piece::even_stride).
+    pub has_even_strides: bool,
 }
 
 impl PieceSettings {
     pub const USUAL: PieceSettings = PieceSettings {
         at_once: MAX_JOINED / MAX_COMMAND,
         loses_pieces: false,
-        has_even_shares: false,
+        has_even_strides: false,
     };
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Large {
     pub(super) name: Option<RequestId>,
     label: Label,
     /// The bytes of the command in each piece.
-    share: usize,
+    stride: usize,
     /// True if the next piece goes under another label, so that it is taken and then missed.
     loses_piece: bool,
     /// The number of pieces that have been proposed.
@@ -50,7 +50,7 @@ pub(super) struct Large {
 
 impl Large {
     fn pieces(&self) -> usize {
-        self.command.len().div_ceil(self.share)
+        self.command.len().div_ceil(self.stride)
     }
 
     fn is_at_last(&self) -> bool {
@@ -69,9 +69,9 @@ impl Large {
 }
 
 impl Session {
-    /// Gives later large commands even shares.
-    pub fn use_even_shares(&mut self) {
-        self.piece_settings.has_even_shares = true;
+    /// Gives later large commands even strides.
+    pub fn use_even_strides(&mut self) {
+        self.piece_settings.has_even_strides = true;
     }
 
     pub(super) fn propose_large(
@@ -84,14 +84,14 @@ impl Session {
         let (label, open) = ((self.number, handle.0), BTreeSet::new());
         // A resumed command has no second attempt.
         let loses_piece = self.piece_settings.loses_pieces && name.is_none() && self.apart % 3 == 1;
-        let is_even = self.piece_settings.has_even_shares;
-        let share = if is_even { Piece::even_share(command.len()) } else { MAX_COMMAND };
+        let is_even = self.piece_settings.has_even_strides;
+        let stride = if is_even { Piece::even_stride(command.len()) } else { MAX_COMMAND };
         self.large.push(Large {
             handle,
             command,
             name,
             label,
-            share,
+            stride,
             loses_piece,
             proposed: 0,
             open,
@@ -140,7 +140,7 @@ impl Session {
             if std::mem::take(&mut large.loses_piece) {
                 label.1 = self.number_apart().0;
             }
-            let piece = Piece::of(&large.command, label, large.share, large.proposed);
+            let piece = Piece::of(&large.command, label, large.stride, large.proposed);
             large.open.insert(match large.name.filter(|_| large.proposed == last) {
                 Some(name) => self.send_again(name, piece, asking),
                 None => self.enqueue(Some(piece)),
