@@ -194,7 +194,7 @@ pub(crate) fn remembered<'a>(
     all_remembered().get(&cluster).filter(|_| !is_whole).cloned().unwrap_or_default()
 }
 
-/// The reason why a host stopped its actor.
+/// The error with which a leader or an acceptor has stopped.
 #[derive(Debug, Error)]
 pub enum HostError {
     /// The journal could not make a record durable.

@@ -1,16 +1,25 @@
 //! `synod` is a replicated log with Multi-Paxos. Leaders and acceptors are Stateright actors: the code that runs over
 //! UDP is also the code that is model-checked.
 //!
-//! To embed `synod`, implement [`StateMachine`], read a [`ClusterConfig`], start each [`Member`], and send commands
-//! with a [`Client`] or a [`SharedClient`]. [`StatusClient::check_up`] reports the health of the cluster, and
-//! [`Backup`] saves its state. A [`Change`] adds, removes or replaces a member.
+//! Each member of a cluster has an **acceptor**, which votes, and a **leader**, which applies the log to its copy of the
+//! state machine. Followers are leaders too: the one that proposes is the **primary**.
 //!
-//! A [`DiskMachine`] keeps its state on disk. A [`Reader`] looks at the state of the program's own member, and a
-//! [`Reporter`] adds the program's own findings and metrics to the member's.
+//! # Where to begin
 //!
-//! The feature `check` adds the model checker for your state machine. The feature `lab` adds experiments on clusters,
-//! and `operator` adds the commands for members and clients. `full`, the default, adds all of it.
-//! `docs/architecture.md` describes the parts of the project.
+//! | to | take | and then |
+//! | --- | --- | --- |
+//! | run a member | [`Member`], with a [`ClusterConfig`] | [`Event`], [`Certificates`] |
+//! | send commands | [`Client`], or [`SharedClient`] for many threads and tasks | [`Outcome`]; [`KvCommand`] and [`KvOperation`] for the key-value store |
+//! | write a state machine | [`StateMachine`], or [`DiskMachine`] for a state on disk | [`AnyStateMachine`], [`Context`] |
+//! | read the state of your own member | [`Member::reader`] | [`Reader`] |
+//! | watch health | [`StatusClient::check_up`], [`Member::metrics`] | [`Reporter`] for findings and metrics of your own |
+//! | change the members | [`Change`] | [`Member::join`], [`MemberList`] |
+//! | back up | [`Backup`] | [`Rescued`] for the state on a stopped member's disk |
+//! | give your program synod's command line | `cli::Application` | the feature `operator` |
+//! | test your state machine | `lab::Simulation`, `check::Check` | the feature `full` |
+//!
+//! The default feature `full` adds the command line and all checks. Members and clients need no feature.
+//! `docs/embedding.md` in the repository is the guide to this library.
 //!
 //! # A state machine in a cluster
 //!
@@ -18,6 +27,8 @@
 #![doc = include_str!("../examples/embedded.rs")]
 //! ```
 
+// On docs.rs, each item shows the feature that it needs.
+#![cfg_attr(docsrs, feature(doc_cfg), doc(auto_cfg(hide(target_family = "wasm"))))]
 // Architecture invariant: outside its tests, `src` has no `unwrap`, `expect`, `panic` or indexing.
 #![cfg_attr(
     not(test),
@@ -31,8 +42,10 @@
 mod bounded;
 #[cfg(feature = "operator")]
 pub mod cli;
-/// Checks your state machine in all states that a small cluster can reach. The checked cluster runs the same actors as
-/// a real cluster. [`ActorCheck`](check::ActorCheck) checks any other Stateright actors on the same engine.
+/// Checks your state machine in all states that a small cluster can reach. The checked cluster runs the same code as
+/// a real cluster.
+///
+/// [`ActorCheck`](check::ActorCheck) checks any Stateright actors on the same engine.
 #[cfg(feature = "check")]
 pub mod check {
     /// The types around [`ActorCheck`].

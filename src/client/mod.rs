@@ -44,7 +44,26 @@ const NO_QUERY: Outcome = Outcome::Unknown(Unknown::Forgotten);
 
 /// A client that sends one request at a time.
 ///
-/// A [`Client`] has no thread of its own: it sends and receives only while one of its methods runs.
+/// A [`Client`] has no thread of its own: it sends and receives only while one of its methods runs. For many
+/// requests at a time, or for async code, take a [`SharedClient`].
+///
+/// # Example
+///
+/// ```no_run
+/// use std::time::Duration;
+///
+/// use synod::{Client, ClusterConfig, KvCommand, Outcome};
+///
+/// let config = ClusterConfig::from_bytes(&std::fs::read("local/cluster.toml")?)?;
+/// let mut client = Client::new(&config)?;
+/// let put = KvCommand::Put { key: b"colour".to_vec(), value: b"blue".to_vec() };
+/// match client.propose(&put.encode()?, Duration::from_secs(5))? {
+///     Outcome::Done(done) => println!("applied at {}", done.instance),
+///     Outcome::Rejected(why) => println!("never applied: {why}"),
+///     Outcome::Unknown(why) => println!("may be applied: {why}"),
+/// }
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug)]
 pub struct Client {
     driver: Driver,

@@ -37,6 +37,21 @@ use crate::paxos::{Limits, MAX_ACCEPTORS, Quorums, Timing};
 use crate::wire::fragments::LEAST_PATH;
 
 /// The configuration of a cluster, as read from its file and checked.
+///
+/// All members and clients need the same file. `docs/reference.md` lists its settings.
+///
+/// # Example
+///
+/// ```
+/// use synod::ClusterConfig;
+///
+/// // Each call draws a new id, so write this text to a file once, and give that file to all.
+/// let text = ClusterConfig::sample("shop", 3, 7101)?;
+/// let config: ClusterConfig = text.parse()?;
+/// let names: Vec<&str> = config.members.iter().map(|member| &*member.name).collect();
+/// assert_eq!(names, ["n1", "n2", "n3"]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterConfig {
     /// The id of the cluster: `synod init` draws it at random.

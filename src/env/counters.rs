@@ -55,7 +55,7 @@ counters! {
     queued,
     /// The number of datagrams dropped because the queue was full.
     dropped,
-    /// The number of datagrams that a turn of the actor has handled.
+    /// The number of datagrams that the role has handled.
     handled,
     /// The number of datagrams that were left in the queue when the role ended with an error.
     abandoned,

@@ -18,7 +18,7 @@ use crate::system::files::free_bytes;
 
 /// Reads the metrics of a member, for a program that serves them itself.
 ///
-/// They are those that `synod node --metrics` serves, and `docs/monitoring.md` lists, but without the labels `cluster`
+/// They are those that `synod node --metrics` serves, and `docs/reference.md` lists, but without the labels `cluster`
 /// and `member`. Memory and free disk need the feature `operator`. Reading never waits for a role's turn, so it works
 /// while the member hangs.
 ///

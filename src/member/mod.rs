@@ -67,6 +67,24 @@ fn upgrade_delay(speaks: u8) -> Duration {
 /// Dropping this value stops the member, as [`stop`](Member::stop) does. Dropping this value also waits until each role
 /// has handled all datagrams received so far, and until any running disk sync has ended. Once the member is dropped,
 /// its sockets and folders are free again.
+///
+/// # Example
+///
+/// This runs the member `n1` of a cluster that `synod init local` has created, and prints its events.
+///
+/// ```no_run
+/// use std::path::Path;
+///
+/// use synod::{AnyStateMachine, ClusterConfig, KvStore, Member};
+///
+/// let config = ClusterConfig::from_bytes(&std::fs::read("local/cluster.toml")?)?;
+/// let machine = AnyStateMachine::new(KvStore::default());
+/// let member = Member::start(&config, Path::new("local"), "n1", &machine)?;
+/// for event in member.events() {
+///     println!("{event:?}");
+/// }
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug)]
 pub struct Member {
     name: String,
@@ -88,9 +106,9 @@ pub struct Member {
 pub struct RunningRole {
     /// The kind of the role: leader or acceptor.
     pub kind: RoleKind,
-    /// The contents of the role's journal at the start, except the records, which the actor has taken.
+    /// The contents of the role's journal at the start, without its records.
     pub recovered: Recovered,
-    /// The running actor of the role.
+    /// The threads of the role.
     pub running: Running,
 }
 
@@ -104,7 +122,7 @@ pub struct Conditions {
     pub without: BTreeSet<String>,
     /// Makes the network lose datagrams, for experiments.
     pub losses: Option<Arc<Losses>>,
-    /// The folder for recordings of all inputs to the actors. The command `synod replay` reads these recordings. The
+    /// The folder for recordings of all inputs to the leader and the acceptor. The command `synod replay` reads these recordings. The
     /// recording of one incarnation has at most 256 MiB. The folder keeps the recordings of the last eight incarnations
     /// of each role.
     pub recordings: Option<PathBuf>,

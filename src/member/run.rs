@@ -61,7 +61,7 @@ pub struct Probe {
 pub struct Ended {
     /// The reason why the role ended.
     pub end: End<HostError>,
-    /// The last state of the actor; `None` if the actor could not start or has panicked.
+    /// The last state of the role; `None` if the role could not start or has panicked.
     pub state: Option<State>,
 }
 

@@ -25,6 +25,36 @@ use super::message::Instance;
 
 /// A replicated state machine.
 ///
+/// Implement [`apply`](StateMachine::apply), [`snapshot`](StateMachine::snapshot) and
+/// [`restore`](StateMachine::restore). All other methods are optional.
+///
+/// ```
+/// use synod::{Answer, AnyStateMachine, RestoreError, StateMachine};
+///
+/// /// Counts bytes.
+/// #[derive(Clone, Default)]
+/// struct Counter(u64);
+///
+/// impl StateMachine for Counter {
+///     fn apply(&mut self, command: &[u8]) -> Vec<u8> {
+///         self.0 += command.len() as u64;
+///         self.0.to_be_bytes().to_vec()
+///     }
+///
+///     fn snapshot(&self) -> Vec<u8> {
+///         self.0.to_be_bytes().to_vec()
+///     }
+///
+///     fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
+///         let bytes = snapshot.try_into().map_err(|_| RestoreError::new("not eight bytes"))?;
+///         Ok(Counter(u64::from_be_bytes(bytes)))
+///     }
+/// }
+///
+/// let mut machine = AnyStateMachine::new(Counter::default());
+/// assert_eq!(machine.apply(b"abc"), Ok(Answer::Reply(3u64.to_be_bytes()[..].into())));
+/// ```
+///
 /// Every leader runs a copy of the state machine, and all copies must reach the same state. The
 /// result of a command may depend only on the state and on the command, not on a clock, randomness
 /// or files. Commands come from clients and are not checked. The state machine should answer a
@@ -62,37 +92,17 @@ use super::message::Instance;
 /// [`size`](StateMachine::size) too, so that snapshots are not written too often, and
 /// [`may_grow`](StateMachine::may_grow), so that primaries refuse commands before the members run
 /// out of memory. For a state that lives on disk, implement [`DiskMachine`](crate::DiskMachine) instead.
-///
-/// ```
-/// use synod::{Answer, AnyStateMachine, RestoreError, StateMachine};
-///
-/// /// Counts bytes.
-/// #[derive(Clone, Default)]
-/// struct Counter(u64);
-///
-/// impl StateMachine for Counter {
-///     fn apply(&mut self, command: &[u8]) -> Vec<u8> {
-///         self.0 += command.len() as u64;
-///         self.0.to_be_bytes().to_vec()
-///     }
-///
-///     fn snapshot(&self) -> Vec<u8> {
-///         self.0.to_be_bytes().to_vec()
-///     }
-///
-///     fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
-///         let bytes = snapshot.try_into().map_err(|_| RestoreError::new("not eight bytes"))?;
-///         Ok(Counter(u64::from_be_bytes(bytes)))
-///     }
-/// }
-///
-/// let mut machine = AnyStateMachine::new(Counter::default());
-/// assert_eq!(machine.apply(b"abc"), Ok(Answer::Reply(3u64.to_be_bytes()[..].into())));
-/// ```
 pub trait StateMachine: Clone + Send + Sync + 'static {
     /// Applies a command, and returns the reply to its client. A reply may have at most 32 KiB; if
     /// it is longer, the client gets only its length: [`Answer::TooLong`].
     fn apply(&mut self, command: &[u8]) -> Vec<u8>;
+
+    /// Encodes the whole state. Equal states must give equal bytes, and different states different
+    /// bytes.
+    fn snapshot(&self) -> Vec<u8>;
+
+    /// Decodes a snapshot. Returns an error if the bytes are not a snapshot.
+    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError>;
 
     /// Does the same as [`apply`](StateMachine::apply), but writes the reply to an empty buffer
     /// that the leader reuses. Implement this method to save an allocation for each command.
@@ -175,13 +185,6 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     fn reads_time() -> bool {
         false
     }
-
-    /// Encodes the whole state. Equal states must give equal bytes, and different states different
-    /// bytes.
-    fn snapshot(&self) -> Vec<u8>;
-
-    /// Decodes a snapshot. Returns an error if the bytes are not a snapshot.
-    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError>;
 
     /// Encodes the whole state in pieces, so that a large snapshot is never in memory as a whole.
     /// Equal states must give equal pieces. By default, the whole snapshot is one piece.

@@ -89,18 +89,18 @@ impl<T: Threads, S: Source> Stopper<T, S> {
     }
 }
 
-/// The reason why a pump ended.
+/// The reason why the threads of a role have ended.
 #[derive(Debug)]
 pub enum End<E> {
-    /// A thread has stopped the pump.
+    /// The role was told to stop.
     Stopped,
     /// The source of datagrams failed.
     Source(io::Error),
-    /// A turn of the actor failed.
+    /// The role has failed with this error.
     Turn(E),
-    /// A turn of the actor panicked.
+    /// The role has panicked.
     Panicked,
-    /// The threads of the pump could not be started.
+    /// The threads could not be started.
     Thread(io::Error),
 }
 
