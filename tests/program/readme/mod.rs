@@ -250,6 +250,25 @@ fn links_lead_somewhere() {
     assert!(followed > 50, "only {followed} links were found");
 }
 
+/// The error for an unknown setting lists all known ones of its section.
+#[test]
+fn the_reference_has_every_setting_and_every_metric() {
+    let reference = read("docs/reference.md");
+    let mut names = Vec::new();
+    for section in ["", "[[member]]", "[quorums]", "[timing]", "[limits]", "[network]"] {
+        let error = format!("{section}\nunknown = 1").parse::<ClusterConfig>().unwrap_err().what;
+        let (_, known) = error.split_once("expected").unwrap();
+        names.extend(known.split('`').skip(1).step_by(2).map(str::to_owned));
+    }
+    let source = read("src/member/metrics.rs");
+    let metrics = source.split("sample(\"").skip(1).map(|rest| rest.split('"').next().unwrap());
+    names.extend(metrics.map(str::to_owned));
+    assert!(names.len() > 60, "{names:?}");
+    let forms = |name| [format!("`{name}`"), format!("[{name}]"), format!("`{name}_total`")];
+    let missing = names.iter().filter(|name| !forms(*name).iter().any(|it| reference.contains(it)));
+    assert_eq!(missing.collect::<Vec<_>>(), [""; 0]);
+}
+
 fn only<'p>(page: &'p str, language: &str) -> &'p str {
     let of_language: Vec<_> =
         blocks(page).into_iter().filter(|block| block.language == language).collect();
