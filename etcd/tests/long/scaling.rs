@@ -1,5 +1,6 @@
 //! With ten times the keys, watchers or connections, a member needs about ten times the processor time and the memory.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -13,6 +14,8 @@ use crate::load::{fill, median, open, rounds, start};
 /// Each item of the larger job may cost this many times as much. Trees get deeper, and caches miss more often. A cost that
 /// grew with the square would give 10.
 const MAX_GROWTH: f64 = 2.0;
+
+const WATCHERS_OF_STREAM: usize = 2_500;
 
 #[derive(Clone, Copy, Debug)]
 enum Job {
@@ -28,8 +31,14 @@ fn key(number: usize) -> String {
     format!("key{number:08}")
 }
 
-fn watcher(number: usize) -> WatchCreateRequest {
-    WatchCreateRequest { key: bytes(&key(number)), ..default() }
+/// Opens a stream with a watcher for each of these keys, and waits until all are created.
+async fn watch(etcd: &Etcd, numbers: Range<usize>) -> Stream {
+    let watcher = |number| WatchCreateRequest { key: bytes(&key(number)), ..default() };
+    let mut stream = open(etcd, numbers.clone().map(watcher)).await;
+    for _ in numbers {
+        assert!(next(&mut stream).await.created);
+    }
+    stream
 }
 
 impl Job {
@@ -39,26 +48,27 @@ impl Job {
         let mut streams = Vec::new();
         match self {
             Job::Keys => {}
-            Job::Watchers => streams.push(open(&etcd, (0..count).map(watcher)).await),
+            Job::Watchers => {
+                for first in (0..count).step_by(WATCHERS_OF_STREAM) {
+                    streams.push(watch(&etcd, first..first + WATCHERS_OF_STREAM).await);
+                }
+            }
             Job::Connections => {
                 for number in 0..count {
-                    streams
-                        .push(open(&cluster.client(0).await, [watcher(number)].into_iter()).await);
+                    streams.push(watch(&cluster.client(0).await, number..number + 1).await);
                 }
             }
         }
         let each = count.checked_div(streams.len()).unwrap_or(0);
-        for stream in &mut streams {
-            for _ in 0..each {
-                assert!(next(stream).await.created);
+        let write = fill(&etcd, count, |number| put(&key(number), [7; 64]));
+        let read = async {
+            for stream in &mut streams {
+                for _ in 0..each {
+                    assert_eq!(next(stream).await.events.len(), 1);
+                }
             }
-        }
-        fill(&etcd, count, |number| put(&key(number), [7; 64])).await;
-        for stream in &mut streams {
-            for _ in 0..each {
-                assert_eq!(next(stream).await.events.len(), 1);
-            }
-        }
+        };
+        tokio::join!(write, read);
         assert_eq!(etcd.range(get_all()).await.unwrap().kvs.len(), count);
         streams
     }
