@@ -60,6 +60,8 @@ pub struct Cluster {
     pub folder: TempDir,
     pub port: u16,
     pub options: Vec<String>,
+    /// The environment of the members, beside that of the test.
+    pub variables: Vec<(&'static str, &'static str)>,
     kind: Kind,
     /// The program of members with peers.
     program: String,
@@ -87,6 +89,7 @@ impl Cluster {
             folder: TempDir::new().unwrap(),
             port: free_ports(),
             options,
+            variables: Vec::new(),
             kind: Kind::Nodes,
             program: PROGRAM.to_owned(),
             peer_scheme: "http",
@@ -279,6 +282,7 @@ impl Cluster {
             .command(program)
             .args(arguments)
             .args(&self.options)
+            .envs(self.variables.iter().copied())
             .stdout(log.try_clone().unwrap())
             .stderr(log)
             .spawn();

@@ -14,7 +14,7 @@ use crate::setting;
 
 const NAMES: [&str; 2] = ["etcd", "synod-etcd"];
 
-pub async fn start(name: &str) -> Cluster {
+async fn start(name: &str) -> Cluster {
     if name == "etcd" {
         return Cluster::of_etcd(1, &[]).await;
     }

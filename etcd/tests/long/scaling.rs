@@ -9,11 +9,15 @@ use synod_etcd::client::Stream;
 
 use crate::common::cluster::*;
 use crate::common::*;
-use crate::load::{fill, median, open, rounds, start};
+use crate::load::{fill, median, open, rounds};
 
 /// Each item of the larger job may cost this many times as much. Trees get deeper, and caches miss more often. A cost that
 /// grew with the square would give 10.
 const MAX_GROWTH: f64 = 2.0;
+
+/// Otherwise a small job would fit into memory that the allocator has kept from the start, and seem to need none.
+const EXACT_MEMORY: [(&str, &str); 2] =
+    [("MIMALLOC_ALLOW_THP", "0"), ("MIMALLOC_PURGE_DELAY", "0")];
 
 const WATCHERS_OF_STREAM: usize = 2_500;
 
@@ -78,7 +82,9 @@ impl Job {
         let mut times = Vec::new();
         let mut grown = 0;
         for _ in 0..rounds() {
-            let cluster = start("synod-etcd").await;
+            let mut cluster = Cluster::empty(1, &[]).for_peers();
+            cluster.variables = EXACT_MEMORY.into();
+            cluster.start_all().await;
             let time = cluster.processor_time(0);
             let memory = cluster.memory(0, "RssAnon");
             let _streams = self.run(&cluster, count).await;
