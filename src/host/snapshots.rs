@@ -244,11 +244,14 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Logs when the fetch of a snapshot begins, and then logs its progress at intervals.
+    /// Logs when the fetch of a snapshot begins, its progress at intervals, and if the leader catches up without it.
     fn log_fetch(&mut self, view: View<'_>) {
-        let fetch = self.progress().filter(|progress| progress.task == Task::Fetch);
-        let Some(fetch) = fetch else {
-            self.fetch_log = None;
+        let progress = self.progress();
+        let Some(fetch) = progress.filter(|progress| progress.task == Task::Fetch) else {
+            let has_come = progress.is_some() || self.fetched.is_some() || self.trouble().is_some();
+            if self.fetch_log.take().is_some() && !has_come {
+                tracing::info!("{}: no longer needs that snapshot", view.me.name());
+            }
             return;
         };
         let is_new = self.fetch_log.is_none();
