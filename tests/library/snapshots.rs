@@ -394,13 +394,13 @@ fn a_failed_restore_keeps_its_file_and_backs_off() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_fetched_again_after_a_pause() {
+fn a_damaged_snapshot_is_fetched_again_soon_and_then_after_longer_pauses() {
     let mut pair = Pair::new();
     let (name, _) = pair.giver_disk.files().pop_first().unwrap();
     pair.giver_disk.corrupt(&name, |bytes| bytes[1000] ^= 1);
     assert!(!pair.giver.has_damaged_file());
     let attempts = pair.run(5);
-    assert_eq!((attempts.fetches, attempts.failures), (2, 2));
+    assert_eq!((attempts.fetches, attempts.failures), (6, 6));
     assert!(pair.giver.has_damaged_file(), "the sender is told");
     pair.giver_disk.corrupt(&name, |bytes| bytes[1000] ^= 1);
     assert!(pair.run(5).is_restored);

@@ -19,6 +19,9 @@ const FIRST_RESTORE_PAUSE: Limit<Duration> =
     Limit::new(Duration::from_secs(2), Site::FailedRestores, Duration::from_millis(50));
 const MAX_RESTORE_PAUSE: Duration = Duration::from_secs(30);
 
+/// The first pause if the file was damaged. It is short, because another leader probably has a sound one.
+const FIRST_DAMAGE_PAUSE: Duration = Duration::from_millis(125);
+
 /// The interval at which the leader checks whether a background thread has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -47,8 +50,11 @@ impl Setbacks {
 
     fn on_failed_restore(&mut self, error: &SnapshotError, now: Instant, buggify: Buggify) {
         let earlier = self.restore.as_ref().map_or(0, |trouble| trouble.failures);
-        let pause =
-            buggify.limit(FIRST_RESTORE_PAUSE).saturating_mul(2_u32.saturating_pow(earlier));
+        let first_pause = match error {
+            SnapshotError::Damaged => FIRST_DAMAGE_PAUSE,
+            _ => buggify.limit(FIRST_RESTORE_PAUSE),
+        };
+        let pause = first_pause.saturating_mul(2_u32.saturating_pow(earlier));
         self.rests_until = Some(now + pause.min(MAX_RESTORE_PAUSE));
         Trouble::note(&mut self.restore, Task::Restore, error);
     }
