@@ -18,7 +18,7 @@ use super::wide_clients::WideClients;
 use crate::env::counters::Counters;
 use crate::membership::party::Party;
 use crate::net::local::LeaderEnd;
-use crate::net::quic::{MAX_PACKET, Ticket};
+use crate::net::quic::{Ticket, USUAL_PACKET};
 use crate::net::udp::{Network, Transport};
 use crate::paxos::{Invariants, Timer};
 use crate::storage::journal::{Journal, JournalStats};
@@ -128,7 +128,12 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         let seat = (view.me.party(), view.membership().epoch.number);
         self.local_clients.publish(view.is_admitted.then_some(seat));
         self.send_bundled(references, framing, view, counters);
+        let heartbeats = framing.underway.take_heartbeats(messages);
         self.send_bundled(messages, framing, view, counters);
+        for (to, heartbeat) in heartbeats {
+            let frame = encode_one(self.header(to, framing, view), &heartbeat);
+            self.transmit(to, frame, Socket::Any(None), counters);
+        }
         self.send_bundled(receipts, framing, view, counters);
         for (to, parcel) in parcels.drain(..) {
             let to = match to {
@@ -177,7 +182,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
             if framing.underway.is_by_quic(to) {
                 // Limit the frame to one packet. QUIC sends a larger frame in a stream, where a heartbeat in that frame
                 // could wait behind bulk data.
-                datagram = datagram.min(MAX_PACKET);
+                datagram = datagram.min(USUAL_PACKET);
             }
             let max_bytes = framing.wide_clients.width(to).bytes(datagram);
             let mut frame = Frame::new(self.header(to, framing, view), max_bytes);

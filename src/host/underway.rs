@@ -305,6 +305,19 @@ impl Underway {
         self.routes.get(&to)?.ticket.clone()
     }
 
+    /// Takes out the heartbeats for the peers that also get log entries in this commit. They need frames of their own,
+    /// without a ticket, so that they can overtake the entries on a congested link.
+    #[inline]
+    pub(super) fn take_heartbeats(&self, messages: &mut Vec<(Id, Message)>) -> Vec<(Id, Message)> {
+        if self.routes.is_empty() {
+            return Vec::new();
+        }
+        let is_beside_entries = |(to, message): &mut (Id, Message)| {
+            matches!(message.parts().1, Message::Heartbeat { .. }) && self.ticket(*to).is_some()
+        };
+        messages.extract_if(.., is_beside_entries).collect()
+    }
+
     /// Drops the host's copies of the tickets, after all frames of a commit were handed to the transport. A shipment is
     /// in transit for as long as any copy of its ticket exists.
     #[inline]

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quinn_proto::congestion::CubicConfig;
 use quinn_proto::crypto::rustls::QuicServerConfig;
 use quinn_proto::{
     AckFrequencyConfig, Endpoint, EndpointConfig, ServerConfig, TransportConfig, VarInt,
@@ -17,8 +18,15 @@ use crate::wire::keys::Keyring;
 /// QUIC needs datagrams of at least this many bytes (RFC 9000, section 14).
 pub const MIN_PACKET: usize = 1200;
 
-/// Packets are never larger, even on loopback: the congestion window begins with ten of this size.
-pub const MAX_PACKET: usize = 1452;
+/// Packets are never larger, even on loopback. This size fills a jumbo frame of Ethernet.
+pub const MAX_PACKET: usize = 8952;
+
+/// A frame needs a stream unless it fits into a packet of this size, even if packets are larger. QUIC repeats only what
+/// is in a stream, and the sender learns only of a stream whether it is still under way.
+pub const USUAL_PACKET: usize = 1452;
+
+/// The congestion window begins with this many bytes, or with two packets (RFC 9002, section 7.2).
+const INITIAL_WINDOW: usize = 12_000;
 
 /// The bytes of a packet beside the frame in its datagram: a header, a tag, and the datagram's type and length.
 const PACKET_OVERHEAD: usize = 38;
@@ -54,13 +62,19 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Returns the size of the largest packet that peers may send. A client has no jumbo frames: it connects often, and
+    /// quinn pads a packet of each handshake to the full size.
+    fn max_packet(&self) -> usize {
+        if self.role.is_some() { MAX_PACKET } else { USUAL_PACKET }
+    }
+
     pub(super) fn packet_size(&self) -> usize {
-        self.path.clamp(MIN_PACKET, MAX_PACKET)
+        self.path.clamp(MIN_PACKET, self.max_packet())
     }
 
     /// Returns the size of the largest frame that needs no stream.
     pub(super) fn max_small_frame(&self) -> usize {
-        self.packet_size() - PACKET_OVERHEAD
+        self.packet_size().min(USUAL_PACKET) - PACKET_OVERHEAD
     }
 
     pub(super) fn max_batch(&self) -> usize {
@@ -88,8 +102,11 @@ impl Settings {
     }
 
     pub(super) fn transport(&self) -> Arc<TransportConfig> {
+        let mut cubic = CubicConfig::default();
+        cubic.initial_window(INITIAL_WINDOW.max(2 * self.packet_size()) as u64);
         let mut config = TransportConfig::default();
         config
+            .congestion_controller_factory(Arc::new(cubic))
             .initial_mtu(self.packet_size() as u16)
             .min_mtu(self.packet_size() as u16)
             .mtu_discovery_config(None)
@@ -103,9 +120,10 @@ impl Settings {
             .datagram_send_buffer_size(DATAGRAM_BUFFER)
             // If streams took turns, all frames would arrive as late as the last one.
             .send_fairness(false)
-            // The defaults take reordering for loss, and then shrink the congestion window.
+            // The defaults take reordering for loss, and quinn never undoes a needless cut of the congestion window. So a
+            // packet may be late by a round trip, which is the most that TCP allows (RFC 8985, section 6.2).
             .packet_threshold(u32::MAX)
-            .time_threshold(1.5);
+            .time_threshold(2.0);
         if self.role.is_none() {
             // Each answer must acknowledge its request. A client would read a later acknowledgement only after its pause,
             // and take that for the round trip.
@@ -120,6 +138,8 @@ impl Settings {
         let ids = self.connection_ids("own");
         let mut config = EndpointConfig::new(Arc::new(self.reset_key()));
         config
+            .max_udp_payload_size(self.max_packet() as u16)
+            .map_err(io::Error::other)?
             .cid_generator(move || Box::new(ids.clone()))
             .supported_versions(vec![1])
             // After a restart, all clients need a reset at once.

@@ -38,7 +38,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-pub use self::config::{MAX_PACKET, MIN_PACKET, Settings};
+pub use self::config::{MIN_PACKET, Settings, USUAL_PACKET};
 pub use self::connections::Connections;
 pub use self::ids::{is_initial, is_packet};
 pub use self::queue::{Ticket, Transit};

@@ -22,8 +22,8 @@ const MAX_LANE_BYTES: usize = WINDOW_BYTES + (1 << 20);
 /// The bytes that may wait for all peers together, apart from prompt frames and from one frame in each lane.
 const MAX_TOTAL_BYTES: usize = 64 << 20;
 
-/// Goes with frames, and is dropped once they have arrived or are given up. A frame that needs no stream counts as
-/// arrived when it is sent.
+/// Goes with frames that carry log entries, snapshots or large replies, and is dropped once they have arrived or are
+/// given up. A frame that needs no stream counts as arrived when it is sent.
 #[derive(Clone, Debug, Default)]
 pub struct Ticket(Arc<()>);
 
@@ -48,7 +48,8 @@ impl Transit {
 pub(super) enum Lane {
     /// Small frames between members. A heartbeat must not wait behind megabytes.
     Prompt,
-    /// Large frames, and all frames between a client and a member: a client takes an overtaken request for lost.
+    /// Large frames, small ones with log entries while the link [is congested](SendQueue::is_congested), and all frames
+    /// between a client and a member: a client takes an overtaken request for lost.
     InOrder,
     /// The pieces of snapshots.
     Bulk,
@@ -67,6 +68,8 @@ struct Line {
     frames: VecDeque<Waiting>,
     /// Invariant: this is the size of `frames`.
     bytes: usize,
+    /// Invariant: this many of `frames` need no stream.
+    small_frames: usize,
 }
 
 #[derive(Debug)]
@@ -100,6 +103,14 @@ impl SendQueue {
         self.prompt.bytes + self.in_order.bytes + self.bulk.bytes
     }
 
+    /// Returns true if small frames wait, because they come faster than the link takes them.
+    ///
+    /// Those with log entries must then queue up with the large frames. As prompt frames they would take all of the
+    /// congestion window from the streams, and heartbeats would wait behind them.
+    pub(super) fn is_congested(&self) -> bool {
+        self.prompt.small_frames + self.in_order.small_frames > 0
+    }
+
     /// Appends a frame. Returns false if there is no room for it.
     pub(super) fn push(&mut self, lane: Lane, frame: Waiting) -> bool {
         let size = frame.bytes.len();
@@ -117,6 +128,7 @@ impl SendQueue {
         self.total_bytes.fetch_add(size, Relaxed);
         let line = self.line(lane);
         line.bytes += size;
+        line.small_frames += usize::from(!frame.needs_stream);
         line.frames.push_back(frame);
         true
     }
@@ -133,6 +145,7 @@ impl SendQueue {
         let line = self.line(lane);
         let frame = line.frames.pop_front_if(|frame| is_due(frame))?;
         line.bytes -= frame.bytes.len();
+        line.small_frames -= usize::from(!frame.needs_stream);
         self.total_bytes.fetch_sub(frame.bytes.len(), Relaxed);
         Some(frame)
     }
@@ -149,7 +162,9 @@ impl SendQueue {
             && self.in_order.bytes.max(self.bulk.bytes) <= MAX_LANE_BYTES;
         holds(is_bounded, "too many bytes wait for a peer")?;
         let lines = [&self.prompt, &self.in_order, &self.bulk];
-        let are_counted = lines.iter().all(|line| line.frames.is_empty() == (line.bytes == 0));
+        let are_counted = lines.iter().all(|line| {
+            line.frames.is_empty() == (line.bytes == 0) && line.small_frames <= line.frames.len()
+        });
         holds(are_counted, "the bytes that wait for a peer are miscounted")
     }
 }

@@ -160,13 +160,14 @@ impl Connections {
             self.keep_connected(address, now, output)?;
         }
         let needs_stream = self.needs_stream(frame, now);
-        let lane = match to {
-            _ if needs_stream && Kind::of(frame) == Some(Kind::Transfer) => Lane::Bulk,
-            Addressee::Member(_) if !needs_stream && self.settings.role.is_some() => Lane::Prompt,
-            _ => Lane::InOrder,
-        };
         let peer = self.peers.get_mut(&address).ok_or(io::ErrorKind::NotConnected)?;
         peer.queue.expire(now);
+        let lane = match to {
+            _ if needs_stream && Kind::of(frame) == Some(Kind::Transfer) => Lane::Bulk,
+            _ if needs_stream || (ticket.is_some() && peer.queue.is_congested()) => Lane::InOrder,
+            Addressee::Member(_) if self.settings.role.is_some() => Lane::Prompt,
+            _ => Lane::InOrder,
+        };
         let frame =
             Waiting { bytes: Bytes::copy_from_slice(frame), needs_stream, ticket, since: now };
         if !peer.queue.push(lane, frame) {

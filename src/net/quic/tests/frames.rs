@@ -19,6 +19,25 @@ fn answers_carry_the_acknowledgements_even_if_both_sides_have_dialled_at_once() 
     }
 }
 
+#[test]
+fn packets_between_members_are_as_large_as_the_network_allows_up_to_a_jumbo_frame() {
+    for (path, is_client, largest) in
+        [(1452, false, 1452), (8952, false, 8952), (65_507, false, 8952), (65_507, true, 1452)]
+    {
+        let mut network = Network { path, ..Network::new() };
+        let one = if is_client { network.client(1) } else { network.member(1) };
+        let other = network.member(2);
+        network.time_to_reach(one, other);
+        let is_tracked = !network.send(one, other, &[7; 2000]).is_over();
+        assert!(is_tracked, "a frame of 2,000 bytes has no stream");
+        network.send(one, other, &[7; 60_000]);
+        network.try_send(other, Addressee::Asker(one), &[7; 60_000]).unwrap();
+        network.pass(100 * MILLI);
+        assert_eq!((network.frames(one).len(), network.frames(other).len()), (1, 2));
+        assert_eq!(network.sent.iter().map(|packet| packet.bytes.len()).max(), Some(largest));
+    }
+}
+
 /// The two roles of a member may share a socket.
 #[test]
 fn a_socket_reaches_itself() {
@@ -87,6 +106,29 @@ fn heartbeats_overtake_proposals_and_these_overtake_snapshots() {
     let sizes: Vec<usize> = network.frames(other).iter().map(Vec::len).collect();
     // The first piece has begun to leave before the proposals come.
     assert_eq!(sizes, [&[100; 20][..], &[piece.len()], &[20_000; 20], &[piece.len(); 19]].concat());
+}
+
+/// Small proposals come at several times the rate that the congestion window allows.
+#[test]
+fn small_proposals_hold_up_neither_heartbeats_nor_an_earlier_large_frame() {
+    let mut network = Network { delay: 50 * MILLI, ..Network::new() };
+    let (one, other) = (network.member(1), network.member(2));
+    network.time_to_reach(one, other);
+    let propose = |network: &mut Network, count| {
+        (0..count).for_each(|_| _ = network.send(one, other, &[1; 1000]));
+    };
+    propose(&mut network, 50);
+    network.send(one, other, &[2; 20_000]);
+    propose(&mut network, 200);
+    let to = Addressee::Member(other);
+    network.with(one, |socket, now, output| {
+        socket.connections.send(to, b"heartbeat", None, now, output).unwrap();
+    });
+    network.pass(2 * SECOND);
+    let sizes: Vec<usize> = network.frames(other).iter().map(Vec::len).collect();
+    let place = |size| sizes.iter().position(|it| *it == size).expect("a frame is lost");
+    assert_eq!(sizes.len(), 252);
+    assert!(place(9) < 60 && place(20_000) < 60, "{} and {}", place(9), place(20_000));
 }
 
 #[test]

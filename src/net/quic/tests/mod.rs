@@ -81,6 +81,8 @@ impl Output for Collected {
 struct Network {
     now: Instant,
     delay: Duration,
+    /// The size of the largest datagram.
+    path: usize,
     is_cut: bool,
     /// A socket whose packets arrive, but which receives none.
     deaf: Option<SocketAddr>,
@@ -100,6 +102,7 @@ impl Network {
         Network {
             now: Instant::now(),
             delay: MILLI,
+            path: 1232,
             is_cut: false,
             deaf: None,
             is_busy: false,
@@ -119,7 +122,7 @@ impl Network {
         let settings = Settings {
             keyring: Arc::clone(&keyring),
             role,
-            path: 1232,
+            path: self.path,
             batch: 8,
             seed: self.opened,
         };
@@ -151,7 +154,7 @@ impl Network {
         socket.connections.invariants().unwrap();
         socket.events.append(&mut output.events);
         for (to, bytes) in output.packets {
-            assert!(is_packet(&bytes) && bytes.len() <= 1232, "{bytes:?}");
+            assert!(is_packet(&bytes) && bytes.len() <= self.path, "{bytes:?}");
             self.inject(Packet { from: at, to, bytes });
         }
         result
