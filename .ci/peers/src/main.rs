@@ -1,6 +1,5 @@
 //! Loads another replicated log with commands of 64 bytes, and prints what `synod load --json` would.
 
-mod etcd;
 mod omni;
 
 use std::time::Duration;
@@ -14,8 +13,7 @@ fn main() -> Result<()> {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let mut latencies = match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["omnipaxos", clients] => omni::load(clients.parse()?)?,
-        ["etcd", clients, leader] => etcd::load(clients.parse()?, leader)?,
-        _ => return Err("usage: peers omnipaxos CLIENTS | peers etcd CLIENTS LEADER".into()),
+        _ => return Err("usage: peers omnipaxos CLIENTS".into()),
     };
     latencies.sort_unstable();
     let median = latencies.get(latencies.len() / 2).ok_or("nothing was answered")?;
