@@ -122,9 +122,9 @@ pub struct Conditions {
     pub without: BTreeSet<String>,
     /// Makes the network lose datagrams, for experiments.
     pub losses: Option<Arc<Losses>>,
-    /// The folder for recordings of all inputs to the leader and the acceptor. The command `synod replay` reads these recordings. The
-    /// recording of one incarnation has at most 256 MiB. The folder keeps the recordings of the last eight incarnations
-    /// of each role.
+    /// The folder for recordings of all inputs to the leader and the acceptor. The command `synod replay` reads these
+    /// recordings. The recording of one incarnation has at most 256 MiB. The folder keeps the recordings of the last
+    /// eight incarnations of each role.
     pub recordings: Option<PathBuf>,
 }
 

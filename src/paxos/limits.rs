@@ -12,8 +12,8 @@ pub const MAX_JOINED: usize = 2 << 20;
 /// The maximum number of bytes of such a command in one piece.
 pub const MAX_STRIDE: usize = 40 * 1024;
 
-/// The maximum number of pieces that wait for the rest of their commands: 32 to 40 MiB. It decides which commands are applied,
-/// so it never changes.
+/// The maximum number of pieces that wait for the rest of their commands: 32 to 40 MiB. It decides which commands are
+/// applied, so it never changes.
 pub const STORED_PIECES: usize = 1024;
 
 /// The maximum size of a state machine's reply, in bytes.

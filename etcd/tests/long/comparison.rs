@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::common::cluster::Cluster;
 use crate::kubernetes_load::KubernetesLoad;
 use crate::setting;
-use crate::timing::Puts;
+use crate::timing::{Puts, median};
 
 const MEMBERS: usize = 3;
 const OPTIONS: &[&str] = &["--quota-backend-bytes=8000000000"];
@@ -89,15 +89,15 @@ impl Load {
 
 /// Returns the median of the rounds, with the lowest and the highest.
 fn with_spread(rounds: impl Iterator<Item = f64>) -> String {
-    let mut rounds: Vec<f64> = rounds.collect();
-    rounds.sort_by(f64::total_cmp);
-    let median = rounds[rounds.len() / 2];
+    let rounds: Vec<f64> = rounds.collect();
+    let lowest = rounds.iter().copied().fold(f64::INFINITY, f64::min);
+    let highest = rounds.iter().copied().fold(0.0, f64::max);
+    let median = median(rounds);
     let decimals = match median {
         ..10.0 => 2,
         ..100.0 => 1,
         _ => 0,
     };
-    let (lowest, highest) = (rounds[0], rounds[rounds.len() - 1]);
     format!("{median:.decimals$} ({lowest:.decimals$} to {highest:.decimals$})")
 }
 

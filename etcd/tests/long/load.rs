@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::common::cluster::*;
 use crate::common::*;
-use crate::setting;
+use crate::timing::{median, rounds};
 
 const NAMES: [&str; 2] = ["etcd", "synod-etcd"];
 
@@ -23,15 +23,6 @@ async fn start(name: &str) -> Cluster {
     cluster.set("# store = 1000000000", "store = 8000000000");
     cluster.start_all().await;
     cluster
-}
-
-pub fn rounds() -> u64 {
-    setting("SYNOD_ROUNDS", 5)
-}
-
-pub fn median(mut times: Vec<Duration>) -> Duration {
-    times.sort();
-    times[times.len() / 2]
 }
 
 /// Puts `count` keys in transactions, and returns the first revision.

@@ -9,7 +9,8 @@ use synod_etcd::client::Stream;
 
 use crate::common::cluster::*;
 use crate::common::*;
-use crate::load::{fill, median, open, rounds};
+use crate::load::{fill, open};
+use crate::timing::{median, rounds};
 
 /// Each item of the larger job may cost this many times as much. Trees get deeper, and caches miss more often. A cost that
 /// grew with the square would give 10.

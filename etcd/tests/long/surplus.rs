@@ -99,11 +99,14 @@ async fn transactions_keep_out_no_other_call() {
 }
 
 #[tokio::test]
-async fn members_with_one_port_and_certificates_keep_out_no_other_call() {
+async fn members_with_one_port_keep_out_no_other_call() {
     for (writers, value, as_txn) in [(60, MIB, false), (2000, 32_000, true)] {
-        let mut cluster = Cluster::empty(3, LARGE_QUOTA).for_peers().with_tls();
-        cluster.start_all().await;
-        other_calls_are_served(cluster, writers, value, as_txn).await;
+        for has_certificates in [false, true] {
+            let plain = Cluster::empty(3, LARGE_QUOTA).for_peers();
+            let mut cluster = if has_certificates { plain.with_tls() } else { plain };
+            cluster.start_all().await;
+            other_calls_are_served(cluster, writers, value, as_txn).await;
+        }
     }
 }
 

@@ -8,6 +8,16 @@ use synod_etcd::api::*;
 use tokio::task::JoinSet;
 
 use crate::common::cluster::{Cluster, Etcd};
+use crate::setting;
+
+pub fn rounds() -> u64 {
+    setting("SYNOD_ROUNDS", 5)
+}
+
+pub fn median<T: Copy + PartialOrd>(mut all: Vec<T>) -> T {
+    all.sort_by(|one, other| one.partial_cmp(other).unwrap());
+    all[all.len() / 2]
+}
 
 /// Sorted times, in milliseconds.
 pub struct Times(Vec<f64>);
