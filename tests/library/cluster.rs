@@ -302,13 +302,15 @@ fn poisoned_commands_leave_a_store_that_answers() {
     let mut ask = |command: KvCommand| {
         let payload = command.encode().unwrap();
         match client.propose(&payload, Duration::from_secs(20)).unwrap() {
-            Outcome::Done(Done { answer: Answer::Reply(bytes), .. }) => KvReply::decode(&bytes),
+            Outcome::Done(Done { answer: Answer::Reply(bytes), position, .. }) => {
+                (KvReply::decode(&bytes), position)
+            }
             other => panic!("{other:?}"),
         }
     };
     let (key, value) = (b"colour".to_vec(), b"blue".to_vec());
     let put = KvCommand::Put { key: key.clone(), value: value.clone() };
-    assert_eq!(ask(put), Some(KvReply::Replaced(None)));
+    assert_eq!(ask(put).0, Some(KvReply::Replaced(None)));
     let status_client = StatusClient::new(&cluster.config).unwrap();
     let leader = status_client.most_advanced_leader(None, TIMEOUT).unwrap();
     let beyond = status_client.page(leader, Instance(u64::MAX), TIMEOUT).unwrap();
@@ -317,7 +319,9 @@ fn poisoned_commands_leave_a_store_that_answers() {
     let mut random = fastrand::Rng::with_seed(3);
     let me = Me::new(Party::Client, Arc::new(cluster.config.identity()));
     let leaders = cluster.config.members.iter().filter_map(|member| member.leader.as_ref());
-    for (place, leader) in (0..).zip(leaders.map(|address| address.resolve().unwrap())) {
+    let leaders = (0..).zip(leaders.map(|address| address.resolve().unwrap()));
+    // A busy machine drops much of a salvo, so all leaders get further ones until enough poison is applied.
+    for (count, (place, leader)) in (1..).zip(leaders.cycle()) {
         let header = me.header(Party::Leader(LeaderId(place)), 0);
         let forged: Vec<Vec<u8>> =
             forgeries().iter().map(|m| encode_one(header, m).unwrap()).collect();
@@ -334,12 +338,15 @@ fn poisoned_commands_leave_a_store_that_answers() {
         let mut roles = cluster.members.iter().flat_map(Member::roles);
         let role = roles.find(|it| it.running.address() == leader).unwrap();
         salvo(leader, next, || Some(role.running.counters().read().received));
+        let (reply, applied) = ask(KvCommand::Get { key: key.clone() });
+        assert_eq!(reply, Some(KvReply::Value(Some(value.clone()))));
+        if count >= 3 && applied > SALVO / 4 {
+            break;
+        }
+        assert!(count < 30, "only {applied} commands are applied");
     }
-    assert_eq!(ask(KvCommand::Get { key }), Some(KvReply::Value(Some(value))));
     let states = cluster.stop();
-    let applied = states.iter().map(|state| state.as_leader().unwrap().executor().count());
-    let applied: Vec<u64> = applied.collect();
-    assert!(applied.len() == 3 && applied.iter().max() > Some(&(SALVO / 4)), "{applied:?}");
+    assert_eq!(states.iter().filter_map(|state| state.as_leader()).count(), 3);
 }
 
 /// Two processes save a backup under the same name, and a third one creates a file with this name meanwhile. No process
