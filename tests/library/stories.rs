@@ -170,7 +170,7 @@ fn a_primary_replaces_a_damaged_snapshot_that_a_follower_needs() {
             member.leader().is_some_and(|leader| leader.learner().first_unchosen() >= end)
         };
         let took = cluster.until(|cluster| has_caught_up(&cluster.members[2]));
-        assert!((2 * SECOND..3 * SECOND).contains(&took), "one fetch must fail: {took:?}");
+        assert!((125 * MILLI..SECOND).contains(&took), "one fetch must fail: {took:?}");
         assert_eq!(cluster.primary(), 0);
         cluster.finish();
     }

@@ -114,6 +114,8 @@ fn small_proposals_hold_up_neither_heartbeats_nor_an_earlier_large_frame() {
     let mut network = Network { delay: 50 * MILLI, ..Network::new() };
     let (one, other) = (network.member(1), network.member(2));
     network.time_to_reach(one, other);
+    network.pass(SECOND);
+    network.frames(other);
     let propose = |network: &mut Network, count| {
         (0..count).for_each(|_| _ = network.send(one, other, &[1; 1000]));
     };
