@@ -10,15 +10,8 @@ use crate::paxos::{
     Snapshot, StateMachine,
 };
 
-/// A client's command of two pieces, which have the least stride.
+/// A command of two pieces.
 pub(super) static LARGE: [u8; 40_000] = [7; 40_000];
-
-/// A leader's own command of two pieces, which have an [even stride](Piece::even_stride).
-static EVEN: [u8; 70_000] = [7; 70_000];
-
-fn is_whole_large_command(size: u64) -> bool {
-    [LARGE.len(), EVEN.len()].contains(&(size as usize))
-}
 
 /// Where a [`Tally`] keeps its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +45,7 @@ impl Tally {
     }
 
     pub(super) fn has_large_command(&self) -> bool {
-        self.0.iter().any(|[_, size]| is_whole_large_command(*size))
+        self.0.iter().any(|[_, size]| *size == LARGE.len() as u64)
     }
 
     fn below(&self, end: Instance) -> Vec<[u64; 2]> {
@@ -75,7 +68,7 @@ impl StateMachine for Tally {
     }
 
     fn largest_command(&self) -> usize {
-        EVEN.len()
+        LARGE.len()
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -87,9 +80,9 @@ impl StateMachine for Tally {
     }
 }
 
-/// The payload of a leader's own command with this number, if its commands are the pieces of [`EVEN`].
+/// The payload of a leader's own command with this number, if its commands are the pieces of [`LARGE`].
 pub(super) fn piece(number: u64) -> std::sync::Arc<[u8]> {
-    Piece::of(&EVEN, (0, 0), Piece::even_stride(EVEN.len()), number as usize)
+    Piece::of(&LARGE, (0, 0), MAX_COMMAND, number as usize)
 }
 
 /// What a leader or a snapshot has made of the log.
@@ -146,14 +139,14 @@ impl<'a> Applied<'a> {
     }
 }
 
-/// Finds a command that is neither a small one nor all of a large one.
+/// Finds a command that is neither a small one nor all of [`LARGE`].
 pub(super) fn half_applied(_: &Members, facts: &Facts) -> Judged<String> {
     let each = facts.iter().filter_map(|fact| {
         let Fact::Holds(leader, Tally(commands), ..) = fact else { return None };
-        let is_part = |size: u64| size >= MAX_COMMAND as u64 && !is_whole_large_command(size);
+        let is_part = |size: u64| size >= MAX_COMMAND as u64 && size != LARGE.len() as u64;
         let part = commands.iter().find(|[_, size]| is_part(*size));
         let words = |[at, size]: &[u64; 2]| {
-            format!("{leader} has applied {size} bytes of a large command at {at}")
+            format!("{leader} has applied {size} of {} bytes at {at}", LARGE.len())
         };
         (!commands.is_empty()).then(|| part.map(words))
     });
