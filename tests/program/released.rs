@@ -112,3 +112,11 @@ variants! {
     types::SnapshotError: File, Newer, Damaged, Foreign, Undecodable, Nobodys, Unsound, Machine, Outdated;
     types::WireError: Short, Checksum, Version, Header, Kind, Decode, Count, Encode, NoStorage, Fragment, TooLarge;
 }
+
+/// A saved run names its steps by their contents, so even the bytes of a system's commands are released.
+#[test]
+fn a_saved_run_with_pieces_still_shows_its_fault() {
+    let run = "c29af2e7.e6e5278c.7c92c894.2739ad63.4cdff.7cea2a4c.2c13865d";
+    let replayed = check::replay_run("member-lost-piece", Some("half-a-command"), run);
+    assert!(matches!(replayed, Err(check::ReplayedRunError::Violation(_))), "{replayed:?}");
+}
