@@ -180,8 +180,8 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
             let Some(&(to, _)) = bundle.first() else { continue };
             let mut datagram = self.max_datagram();
             if framing.underway.is_by_quic(to) {
-                // Limit the frame to one packet. QUIC sends a larger frame in a stream, where a heartbeat in that frame
-                // could wait behind bulk data.
+                // QUIC sends a larger frame in a stream, even where packets are larger. A heartbeat in that frame could
+                // then wait behind bulk data.
                 datagram = datagram.min(USUAL_PACKET);
             }
             let max_bytes = framing.wide_clients.width(to).bytes(datagram);

@@ -358,7 +358,24 @@ fn numbers(instances: Range<Instance>) -> Range<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::ClientId;
+    use crate::paxos::{ClientId, Decree};
+
+    #[test]
+    fn only_a_heartbeat_beside_log_entries_is_taken_out() {
+        let (busy, idle) = (Id::from(1), Id::from(2));
+        let mut underway = Underway::default();
+        underway.routes.extend([(busy, Route::default()), (idle, Route::default())]);
+        let heartbeat =
+            Message::Heartbeat { ballot: Ballot::NONE, chosen: Instance(1) }.in_epoch(1);
+        let decrees = [Decree::Noop].into_iter().collect();
+        let entries = Message::Chosen { first: Instance(0), decrees, until: Instance(1) };
+        let mut out = Outbox::default();
+        out.messages.push((busy, entries.clone()));
+        out.messages.extend([(busy, heartbeat.clone()), (idle, heartbeat.clone())]);
+        underway.drop_repeated_entries(&mut out, Instant::now());
+        assert_eq!(underway.take_heartbeats(&mut out.messages), [(busy, heartbeat.clone())]);
+        assert_eq!(out.messages, [(busy, entries), (idle, heartbeat)]);
+    }
 
     #[test]
     fn a_large_reply_is_repeated_only_after_it_has_arrived() {

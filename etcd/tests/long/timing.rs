@@ -14,9 +14,14 @@ pub fn rounds() -> u64 {
     setting("SYNOD_ROUNDS", 5)
 }
 
+/// Returns the value that this share of all does not exceed.
+fn quantile<T: Copy>(sorted: &[T], share: f64) -> T {
+    sorted[((sorted.len() - 1) as f64 * share) as usize]
+}
+
 pub fn median<T: Copy + PartialOrd>(mut all: Vec<T>) -> T {
     all.sort_by(|one, other| one.partial_cmp(other).unwrap());
-    all[all.len() / 2]
+    quantile(&all, 0.5)
 }
 
 /// Sorted times, in milliseconds.
@@ -33,9 +38,8 @@ impl Times {
         self.0.len()
     }
 
-    /// Returns the time that this share of all does not exceed.
     pub fn at(&self, share: f64) -> f64 {
-        self.0[((self.0.len() - 1) as f64 * share) as usize]
+        quantile(&self.0, share)
     }
 }
 

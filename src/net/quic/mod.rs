@@ -1,7 +1,8 @@
 //! QUIC under the frames, for encryption and congestion control. It shares its UDP socket with plain datagrams.
 //!
-//! A frame that fits into a packet is sent as a QUIC datagram, and a larger one as a stream of its own. Either may be
-//! lost, and may overtake others. So the actors see the same network as with plain datagrams.
+//! A frame that fits into a packet of at most [`USUAL_PACKET`] bytes is sent as a QUIC datagram, and a larger one as a
+//! stream of its own. Either may be lost, and may overtake others. So the actors see the same network as with plain
+//! datagrams.
 //!
 //! | module | contents |
 //! | --- | --- |
