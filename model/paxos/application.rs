@@ -4,14 +4,21 @@ use super::facts::{Fact, Facts};
 use crate::model::checker::engine::observe::Judged;
 use crate::paxos::executor::Sessions;
 use crate::paxos::limits::MAX_COMMAND;
-use crate::paxos::pieces::{INCOMPLETE, Piece};
+use crate::paxos::pieces::{INCOMPLETE, PIECE, Piece};
 use crate::paxos::{
     Answer, AnyStateMachine, Context, Epoch, Executor, Instance, Members, Outcome, RestoreError,
     Snapshot, StateMachine,
 };
 
-/// A command of two pieces.
+/// A command of two pieces, which have the least stride.
 pub(super) static LARGE: [u8; 40_000] = [7; 40_000];
+
+/// A command of two pieces, which have an [even stride](Piece::even_stride).
+pub(super) static EVEN: [u8; 70_000] = [7; 70_000];
+
+fn is_whole_large_command(size: u64) -> bool {
+    [LARGE.len(), EVEN.len()].contains(&(size as usize))
+}
 
 /// Where a [`Tally`] keeps its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +52,7 @@ impl Tally {
     }
 
     pub(super) fn has_large_command(&self) -> bool {
-        self.0.iter().any(|[_, size]| *size == LARGE.len() as u64)
+        self.0.iter().any(|[_, size]| is_whole_large_command(*size))
     }
 
     fn below(&self, end: Instance) -> Vec<[u64; 2]> {
@@ -68,7 +75,7 @@ impl StateMachine for Tally {
     }
 
     fn largest_command(&self) -> usize {
-        LARGE.len()
+        EVEN.len()
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -80,9 +87,9 @@ impl StateMachine for Tally {
     }
 }
 
-/// The payload of a leader's own command with this number, if its commands are the pieces of [`LARGE`].
-pub(super) fn piece(number: u64) -> std::sync::Arc<[u8]> {
-    Piece::of(&LARGE, (0, 0), MAX_COMMAND, number as usize)
+/// The payload of a leader's own command with this number, if its commands are the pieces of `whole`.
+pub(super) fn piece(whole: &[u8], number: u64) -> std::sync::Arc<[u8]> {
+    Piece::of(whole, (0, 0), Piece::even_stride(whole.len()), number as usize)
 }
 
 /// What a leader or a snapshot has made of the log.
@@ -139,14 +146,15 @@ impl<'a> Applied<'a> {
     }
 }
 
-/// Finds a command that is neither a small one nor all of [`LARGE`].
+/// Finds a command that is neither a small one nor all of a large one.
 pub(super) fn half_applied(_: &Members, facts: &Facts) -> Judged<String> {
     let each = facts.iter().filter_map(|fact| {
         let Fact::Holds(leader, Tally(commands), ..) = fact else { return None };
-        let is_part = |size: u64| size >= MAX_COMMAND as u64 && size != LARGE.len() as u64;
+        let is_part = |size: u64| size >= MAX_COMMAND as u64 && !is_whole_large_command(size);
         let part = commands.iter().find(|[_, size]| is_part(*size));
         let words = |[at, size]: &[u64; 2]| {
-            format!("{leader} has applied {size} of {} bytes at {at}", LARGE.len())
+            let whole = if *size > PIECE as u64 { EVEN.len() } else { LARGE.len() };
+            format!("{leader} has applied {size} of {whole} bytes at {at}")
         };
         (!commands.is_empty()).then(|| part.map(words))
     });

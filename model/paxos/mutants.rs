@@ -12,6 +12,7 @@ use crate::paxos::executor::Sessions;
 use crate::paxos::leader::command_queue::CommandQueue;
 use crate::paxos::leader::promise_pages::PromisePages;
 use crate::paxos::learner::Learner;
+use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::pieces::Pieces;
 use crate::paxos::spans::ALL;
 use crate::paxos::{
@@ -869,7 +870,7 @@ const ON_DISK: Mutant = Mutant {
     ..SOUND
 };
 
-pub static APPLICATIONS: [Mutant; 11] = [
+pub static APPLICATIONS: [Mutant; 12] = [
     Mutant {
         name: "backlog-skipped",
         fault: "a leader skips the commands for which a step has no time",
@@ -925,6 +926,14 @@ pub static APPLICATIONS: [Mutant; 11] = [
         fault: "the last piece of a command is applied with whatever pieces have come",
         rules: Rules { is_joined: |_, _| true, ..PAXOS },
         system: "member-lost-piece",
+        property: "half a command is never applied",
+        ..SOUND
+    },
+    Mutant {
+        name: "piece-as-a-command",
+        fault: "a piece with more than 32 KiB is applied as a command of its own",
+        rules: Rules { is_piece: |stride| stride == MAX_COMMAND, ..PAXOS },
+        system: "member-even-pieces",
         property: "half a command is never applied",
         ..SOUND
     },

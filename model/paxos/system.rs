@@ -40,8 +40,8 @@ pub struct LeaderBounds {
     /// True if the leader sends proposals for consecutive instances in one message. If the leader sends each proposal
     /// as a separate message, the checker explores more orders of events.
     pub joins: bool,
-    /// True if the leader's own commands are the pieces of one large command.
-    pub pieces: bool,
+    /// The large command whose pieces are the leader's own commands, if they are pieces.
+    pub pieces_of: Option<&'static [u8]>,
     /// The leaders to which it hands over by name, instead of to all.
     pub successors: &'static [LeaderId],
 }
@@ -438,10 +438,9 @@ fn own_commands(leader: u16, bounds: &LeaderBounds) -> Vec<Command> {
     let command = |sequence: u64| Command {
         id: RequestId { client: ClientId::original(100 + u128::from(leader)), sequence },
         acknowledged: 0,
-        payload: if bounds.pieces {
-            piece(sequence)
-        } else {
-            sequence.to_string().into_bytes().into()
+        payload: match bounds.pieces_of {
+            Some(whole) => piece(whole, sequence),
+            None => sequence.to_string().into_bytes().into(),
         },
     };
     let ticks = bounds.ticks.iter().map(|time| Command::tick(*time, Instance(*time)));

@@ -164,8 +164,8 @@ impl Executor {
         let spare = session.answers.pop_below(&command.acknowledged).map(|done| done.answer);
         *kept -= spare.as_ref().map_or(0, Answer::reply_bytes);
         let (machine, before) = (&mut self.machine, &self.applied);
-        let answer = match Piece::decode(command.payload).map(|it| pieces.add(instance, it, rules))
-        {
+        let piece = Piece::decode(command.payload).filter(|it| (rules.is_piece)(it.bytes.len()));
+        let answer = match piece.map(|piece| pieces.add(instance, piece, rules)) {
             None => machine.apply(instance, command, before, log, spare, rules),
             Some(Joined::Whole(whole)) => {
                 machine.apply_joined(instance, command, whole, before, log, rules)

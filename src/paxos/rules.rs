@@ -232,6 +232,8 @@ pub struct Rules {
     pub keeps_a_copy: fn(&Members, LeaderId) -> bool,
     /// Whether a primary steps down when it asks a successor: no, because that one may never campaign (Ongaro 3.10).
     pub resigns: fn() -> bool,
+    /// Whether a decree counts as a piece of a large command, given its stride. Version 7 of the protocol knows only one.
+    pub is_piece: fn(stride: usize) -> bool,
     /// Whether a large command is applied, given the number of its pieces that have come, and of all its pieces.
     pub is_joined: fn(come: usize, all: usize) -> bool,
     /// Whether a state machine on disk has the command of this instance already. It has all below `applied` (Ongaro
@@ -337,6 +339,7 @@ pub const PAXOS: Rules = Rules {
     stands: Members::is_electable,
     keeps_a_copy: Members::is_electable,
     resigns: || false,
+    is_piece: |_| true,
     is_joined: |come, all| come == all,
     has_command: |instance, applied| instance < applied,
     outlasts: |own, snapshots| own >= snapshots,

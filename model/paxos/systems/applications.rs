@@ -9,7 +9,7 @@ use super::{
     ALONE, CLIENT, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN,
     SYSTEM, campaigner, follower, founder,
 };
-use crate::model::paxos::application::{Kept, LARGE};
+use crate::model::paxos::application::{EVEN, Kept, LARGE};
 use crate::model::paxos::system::{
     Bounds, ClientBounds, Close, Crashes, LeaderBounds, LeftOut, System,
 };
@@ -45,7 +45,7 @@ const NO_COMMANDS: &[LeftOut] = no_clients_and![
 const ONE_LEADER: &[LeftOut] =
     &[NONE_REJECTED, NONE_UNKNOWN, ALONE, NONE_FINAL, NONE_TRUE, NONE_OVER];
 
-pub(super) static APPLICATIONS: [System; 15] = [
+pub(super) static APPLICATIONS: [System; 16] = [
     System {
         name: "member-local-read",
         about: "a client reads from the state of a follower",
@@ -183,7 +183,26 @@ pub(super) static APPLICATIONS: [System; 15] = [
         name: "member-lost-piece",
         about: "the last piece of a command is chosen, and a rival fills the place of the first with a no-op",
         bounds: Bounds {
-            leaders: &[LeaderBounds { pieces: true, ..campaigner(&[1], 2) }, founder(&[1], 0)],
+            leaders: &[
+                LeaderBounds { pieces_of: Some(&LARGE), ..campaigner(&[1], 2) },
+                founder(&[1], 0),
+            ],
+            instances: 2,
+            tally: Some(Kept::InMemory),
+            ..ONE
+        },
+        also: &[WHOLE, CHOSEN, "a gap is filled by a no-op"],
+        states: 5_788,
+        ..SYSTEM
+    },
+    System {
+        name: "member-even-pieces",
+        about: "the pieces of a command have more than 32 KiB each, and a rival may fill their places with no-ops",
+        bounds: Bounds {
+            leaders: &[
+                LeaderBounds { pieces_of: Some(&EVEN), ..campaigner(&[1], 2) },
+                founder(&[1], 0),
+            ],
             instances: 2,
             tally: Some(Kept::InMemory),
             ..ONE

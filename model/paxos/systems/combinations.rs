@@ -13,7 +13,7 @@ use super::{
     CLIENT, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN, SYSTEM,
     follower, founder,
 };
-use crate::model::paxos::application::Kept;
+use crate::model::paxos::application::{Kept, LARGE};
 use crate::model::paxos::system::{Bounds, Close, LeaderBounds, LeftOut, System};
 use crate::paxos::Timer::{Election, Handover, Heartbeat, Resend, Snapshot};
 
@@ -31,7 +31,7 @@ const SECOND_RESTARTS: Bounds =
 
 /// Gives a leader the two pieces of a large command as its own commands.
 const fn with_pieces(leader: LeaderBounds) -> LeaderBounds {
-    LeaderBounds { commands: 2, pieces: true, ..leader }
+    LeaderBounds { commands: 2, pieces_of: Some(&LARGE), ..leader }
 }
 
 pub(super) static COMBINATIONS: [System; 9] = [

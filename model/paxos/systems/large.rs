@@ -52,7 +52,7 @@ const RESTLESS: LeaderBounds = LeaderBounds {
     commands: 1,
     timers: &[Timer::Election, Timer::Heartbeat, Timer::Resend],
     joins: true,
-    pieces: false,
+    pieces_of: None,
     successors: &[],
 };
 

@@ -111,7 +111,7 @@ pub(crate) const fn follower(asks: &'static [u8], timers: &'static [Timer]) -> L
         ticks: &[],
         timers,
         joins: true,
-        pieces: false,
+        pieces_of: None,
         successors: &[],
     }
 }
