@@ -142,7 +142,7 @@ mutants! {
     learner_keeps_the_log: "learner-keeps-the-log" in 16;
     resigns_early: "resigns-early" in 8;
     half_a_command: "half-a-command" in 7;
-    piece_as_a_command: "piece-as-a-command" in 7;
+    piece_as_a_command: "piece-as-a-command" in 4;
     disk_ahead_applies_again: "disk-ahead-applies-again" in 8;
     disk_behind_goes_on: "disk-behind-goes-on" in 14;
     backlog_skipped: "backlog-skipped" in 4;
