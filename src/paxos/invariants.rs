@@ -69,7 +69,9 @@ impl leader::State {
         holds(self.local_reads.count() <= capacities.local_reads, "too many local reads wait")?;
         let leader::Stance::Primary(primary) = &self.stance else { return Ok(()) };
         let (reads, bytes) = primary.reads.unanswered();
-        holds(reads <= setup.reads && bytes <= capacities.pending_bytes, "too many reads wait")?;
+        // One sender fills all places, and each other one has a place beyond them.
+        let most_reads = setup.reads + setup.members.leaders().len();
+        holds(reads <= most_reads && bytes <= capacities.pending_bytes, "too many reads wait")?;
         let open = &primary.open;
         holds(
             open.len() as u64 <= setup.limits.window,

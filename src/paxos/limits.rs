@@ -43,7 +43,7 @@ pub const ANSWERS_UNDER_WAY: usize = 16;
 /// The maximum size of all commands that a leader has taken and not yet answered, in bytes.
 pub const PENDING_BYTES: usize = 32 << 20;
 
-/// The maximum number of reads that a primary has taken and not yet answered.
+/// The number of unanswered reads at which a primary refuses those of a sender that has one among them.
 pub const MOST_READS: usize = 4096;
 
 /// A primary proposes no more decrees while its open proposals have this many bytes.

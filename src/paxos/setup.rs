@@ -29,7 +29,7 @@ pub struct Setup {
     pub trims: usize,
     /// The maximum size of a block of new commands, in bytes.
     pub block: usize,
-    /// The maximum number of reads that a primary has taken and not yet answered.
+    /// The number of unanswered reads at which a primary refuses those of a sender that has one among them.
     pub reads: usize,
     /// The maximum number of polls for reads under one ballot. Only models reach it.
     pub polls: u64,

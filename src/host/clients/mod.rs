@@ -236,7 +236,7 @@ impl Clients {
     fn room(&self, is_read: bool, passed: usize, view: View<'_>) -> Room {
         let lane = self.lane(is_read);
         let max_requests = if is_read {
-            view.limit(MAX_READS)
+            max_reads(view)
         } else {
             let window = view.setup.map_or(0, |setup| setup.limits.window as usize);
             let followers =
@@ -269,7 +269,7 @@ impl Clients {
         // ahead by whichever limit gives more.
         let max_requests = match view.setup {
             Some(setup) if !is_read => setup.limits.window.max(1) as usize,
-            _ => view.limit(MAX_READS),
+            _ => max_reads(view),
         };
         let windows = f64::max(
             ahead.bytes as f64 / lane.window.bytes as f64,
@@ -470,6 +470,11 @@ impl Clients {
         let periods_per_lease = LEASE_TIME / PERIOD_MILLIS;
         *opened <= view.limit(MIN_OPENS_PER_PERIOD).max(table_size / 2 / periods_per_lease)
     }
+}
+
+/// The leader would refuse any reads beyond its own limit, so those wait in the queue too.
+fn max_reads(view: View<'_>) -> usize {
+    view.limit(MAX_READS).min(view.setup.map_or(MOST_READS, |setup| setup.reads))
 }
 
 fn has_read_of_client(view: View<'_>) -> bool {

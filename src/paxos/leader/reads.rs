@@ -70,6 +70,20 @@ impl Reads {
         self.clients.iter().copied().zip(self.queries.iter().map(|query| query.id))
     }
 
+    /// Returns true if a read of `sender` with a query of this size may wait.
+    ///
+    /// Each leader may always have one read here, and so may all clients together. Otherwise, the senders that ask most
+    /// often would take each place that becomes free.
+    fn has_room(&self, sender: Id, bytes: usize, setup: &Setup) -> bool {
+        let is_leader = |id: &Id| setup.members.leaders().contains(id);
+        let has_one = || match is_leader(&sender) {
+            true => self.clients.contains(&sender),
+            false => !self.clients.iter().all(is_leader),
+        };
+        self.bytes + bytes <= setup.capacities.pending_bytes
+            && (self.clients.len() < setup.reads || !has_one())
+    }
+
     /// Returns each read that a poll has begun for, with the number and the index of that poll.
     #[cfg(feature = "check")]
     pub(super) fn polled(&self) -> impl Iterator<Item = (RequestId, u64, Instance)> {
@@ -168,9 +182,7 @@ impl Leader {
         if bytes > MAX_COMMAND {
             return step.send(src, Message::Refused { id, reason: Refusal::TooLarge });
         }
-        if reads.clients.len() >= self.setup.reads
-            || reads.bytes + bytes > self.setup.capacities.pending_bytes
-        {
+        if !reads.has_room(src, bytes, &self.setup) {
             return step.send(src, Message::Refused { id, reason: Refusal::Overloaded });
         }
         if reads.polled < self.setup.polls {

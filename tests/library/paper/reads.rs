@@ -1,4 +1,4 @@
-//! Tests of what a local read shows.
+//! Tests of which reads a primary takes, and of what a local read shows.
 
 use std::sync::Arc;
 
@@ -41,4 +41,25 @@ fn a_void_decree_after_a_snapshot_does_not_count_for_a_read() {
 
     assert_eq!(follower.as_leader().epoch().number, 1);
     assert!(sent.iter().all(|(to, _)| *to != client(0)), "{sent:?}");
+}
+
+#[test]
+fn the_reads_of_others_keep_out_neither_a_leader_nor_the_clients() {
+    // The clients count as one sender, because the host makes them take turns.
+    let senders = [client(0), leader(0), leader(1), leader(2)];
+    for first in senders {
+        let mut primary = Bench::leader(0, Start::Campaign, three(Limits::default())).elected();
+        let mut numbers = 0..;
+        let mut is_taken = |sender| {
+            let id = RequestId::of_read(7, numbers.next().unwrap());
+            let sent = primary.hear(sender, Message::Request(Command::local_read(id, &[])));
+            sent != [(sender, Message::Refused { id, reason: Refusal::Overloaded })]
+        };
+        assert!((0..limits::MOST_READS).all(|_| is_taken(first)));
+        for sender in senders {
+            assert_eq!(is_taken(sender), sender != first);
+            assert!(!is_taken(sender));
+        }
+        assert!(!is_taken(client(1)));
+    }
 }
