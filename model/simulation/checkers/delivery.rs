@@ -35,7 +35,7 @@ struct Channel {
 
 #[derive(Debug)]
 struct Unheard {
-    /// When it was first sent, or when a fault has last stood in its way.
+    /// When it was first repeated, or when a fault has last stood in its way.
     since: Time,
     last_sent: Time,
     /// How often it was sent since then, and in all.
@@ -67,6 +67,10 @@ impl DeliveryChecker {
                 unheard.last_sent = now;
                 unheard.times += 1;
                 unheard.total += 1;
+                // Nobody has looked for faults in the way of a message that was sent only once.
+                if unheard.total == 2 {
+                    unheard.since = now;
+                }
             }
         }
     }

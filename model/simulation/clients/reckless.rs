@@ -14,7 +14,7 @@ use crate::config::MemberConfig;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::keys::Holder;
-use crate::model::simulation::cluster::links::Noise;
+use crate::model::simulation::cluster::links::{MAX_DELAY, Noise};
 use crate::model::simulation::cluster::role::Role;
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::{Failure, fail};
@@ -36,6 +36,8 @@ pub struct Reckless {
     outage: Option<Outage>,
     /// The time at which a change is tried if the outage lasts; `None` once it has been.
     tries_at: Option<Time>,
+    /// Until this time, a late datagram may still arrive from a member that is lost.
+    late_until: Time,
     ongoing: Option<(Change, Changing)>,
 }
 
@@ -109,16 +111,26 @@ impl Reckless {
     /// The cluster must have majorities, and nobody else may change its members.
     pub(super) fn new(cluster: &mut Cluster, random: Rng) -> Self {
         let socket = cluster.connect(Holder::Administrator);
-        Reckless { socket, random, outage: None, tries_at: None, ongoing: None }
+        Reckless {
+            socket,
+            random,
+            outage: None,
+            tries_at: None,
+            late_until: Time::ZERO,
+            ongoing: None,
+        }
     }
 
     /// Does everything that is due, and returns the time of the next turn.
     pub(super) fn take_turn(&mut self, cluster: &Cluster) -> Result<Time, Failure> {
         let now = cluster.now();
+        if cluster.links.noise.late > 0 {
+            self.late_until = now + INTERVAL + MAX_DELAY;
+        }
         let outage = Outage::of(cluster);
         if outage != self.outage {
             self.outage = outage;
-            self.tries_at = Some(now + NOTICE_TIME);
+            self.tries_at = Some(now.max(self.late_until) + NOTICE_TIME);
             self.ongoing = None;
         }
         if self.tries_at.take_if(|at| *at <= now).is_some() {
