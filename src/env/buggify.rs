@@ -163,6 +163,7 @@ impl Site {
                 | Site::FrequentDigests
                 | Site::OneRecordPerEntry
                 | Site::OneEntryPerBatch
+                | Site::SmallOutbox
                 | Site::ShortSnapshotParts
                 | Site::ShortTransfers
         )
