@@ -163,6 +163,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         } else if !self.core.admits(src, &message) {
             self.outbox.reject(from, &message);
             return;
+        } else if self.underway.is_too_early(src, &message) {
+            return;
         }
         if let Some(message) = self.services.intercept(src, message, view) {
             self.step_message(src, message);

@@ -94,6 +94,10 @@ struct Route {
     /// The ticket for the frames (batches of messages) of the current commit. The transport keeps the ticket while it
     /// carries these frames, and each shipment's `transit` shows when the transport has dropped it.
     ticket: Option<Ticket>,
+    /// True if the current commit answers this acceptor's requests for proposals that it has missed.
+    has_asked: bool,
+    /// The last commit that has answered such requests.
+    answer: Transit,
 }
 
 impl Route {
@@ -128,6 +132,26 @@ impl Route {
             self.add(cargo, positions, now);
         }
         is_new
+    }
+
+    /// Adds a shipment for the rest of `batch` after the proposals that are already under way, and returns that rest.
+    ///
+    /// A primary cuts its answers to an acceptor into other batches each time. If a batch were dropped whole, the next one
+    /// would leave a gap behind it, and the acceptor would ask for all of them again.
+    fn add_rest(&mut self, epoch: u32, batch: &Batch, now: Instant) -> Range<Instance> {
+        let cargo = Cargo::Proposed(epoch, batch.ballot);
+        let mut rest = numbers(batch.instances());
+        if rest.start < self.log_end {
+            for shipment in self.shipments.iter().filter(|it| it.cargo == cargo) {
+                if shipment.positions.contains(&rest.start) {
+                    rest.start = shipment.positions.end.min(rest.end);
+                }
+            }
+        }
+        if !rest.is_empty() {
+            self.add(cargo, rest.clone(), now);
+        }
+        Instance(rest.start)..Instance(rest.end)
     }
 
     fn expire(&mut self, now: Instant) {
@@ -229,6 +253,22 @@ impl Underway {
             && route.find(Cargo::Proposed(epoch, batch.ballot), batch.first.0).is_some()
     }
 
+    /// Returns true if the caller must drop this message: an acceptor asks for proposals that it has missed, while the
+    /// last answer is still under way.
+    ///
+    /// An acceptor asks at each heartbeat. On a slow link, the answers would fill the queue, and new proposals would wait
+    /// behind them for seconds.
+    #[inline]
+    pub(super) fn is_too_early(&mut self, from: Id, message: &Message) -> bool {
+        let (Message::CatchUp { .. }, Party::Acceptor(_)) = (message.parts().1, Party::of(from))
+        else {
+            return false;
+        };
+        let Some(route) = self.routes.get_mut(&from) else { return false };
+        route.has_asked |= route.answer.is_over();
+        !route.has_asked
+    }
+
     #[inline]
     pub(super) fn on_votes(&mut self, acceptor: Id) {
         if let Some(route) = self.routes.get_mut(&acceptor) {
@@ -251,18 +291,22 @@ impl Underway {
                 );
             }
         }
-        out.messages.retain(|(to, message)| {
+        out.messages.retain_mut(|(to, message)| {
             let Some(route) = self.routes.get_mut(to) else { return true };
-            let (cargo, instances) = match message.parts() {
+            match message.parts() {
                 (epoch, Message::Accept(batch)) => {
-                    (Cargo::Proposed(epoch, batch.ballot), batch.first..batch.end())
+                    let rest = route.add_rest(epoch, batch, now);
+                    if rest.start > batch.first {
+                        let Some(rest) = batch.part(rest) else { return false };
+                        *message = Message::Accept(rest).in_epoch(epoch);
+                    }
+                    true
                 }
                 (epoch, Message::Chosen { first, decrees, .. }) => {
-                    (Cargo::Chosen(epoch), span(*first, decrees))
+                    route.add_if_new(Cargo::Chosen(epoch), numbers(span(*first, decrees)), now)
                 }
-                _ => return true,
-            };
-            route.add_if_new(cargo, numbers(instances), now)
+                _ => true,
+            }
         });
     }
 
@@ -323,7 +367,10 @@ impl Underway {
     #[inline]
     pub(super) fn on_sent(&mut self) {
         for route in self.routes.values_mut() {
-            route.ticket = None;
+            let has_asked = std::mem::take(&mut route.has_asked);
+            if let Some(ticket) = route.ticket.take().filter(|_| has_asked) {
+                route.answer = ticket.watch();
+            }
         }
     }
 
@@ -358,7 +405,7 @@ fn numbers(instances: Range<Instance>) -> Range<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::{ClientId, Decree};
+    use crate::paxos::{AcceptorId, ClientId, Decree};
 
     #[test]
     fn only_a_heartbeat_beside_log_entries_is_taken_out() {
@@ -375,6 +422,48 @@ mod tests {
         underway.drop_repeated_entries(&mut out, Instant::now());
         assert_eq!(underway.take_heartbeats(&mut out.messages), [(busy, heartbeat.clone())]);
         assert_eq!(out.messages, [(busy, entries), (idle, heartbeat)]);
+    }
+
+    #[test]
+    fn each_proposal_is_sent_once_however_it_is_batched() {
+        let acceptor = Id::from(1);
+        let mut underway = Underway::default();
+        underway.routes.insert(acceptor, Route::default());
+        let accept = |instances: &Range<u64>| {
+            let decrees = instances.clone().map(|_| Decree::Noop).collect();
+            let batch = Batch { ballot: Ballot::NONE, first: Instance(instances.start), decrees };
+            (acceptor, Message::Accept(batch).in_epoch(1))
+        };
+        let mut out = Outbox::default();
+        out.messages.extend([0..4, 4..6, 0..6, 2..8, 5..7, 8..10].iter().map(accept));
+        underway.drop_repeated_entries(&mut out, Instant::now());
+        assert_eq!(out.messages, [0..4, 4..6, 6..8, 8..10].each_ref().map(accept));
+    }
+
+    #[test]
+    fn an_acceptor_is_answered_again_only_after_the_last_answer_has_arrived() {
+        let acceptor = Party::Acceptor(AcceptorId(0)).id().unwrap();
+        let mut underway = Underway::default();
+        underway.routes.insert(acceptor, Route::default());
+        let propose = |underway: &mut Underway, first| {
+            let decrees = [Decree::Noop].into_iter().collect();
+            let batch = Batch { ballot: Ballot::NONE, first: Instance(first), decrees };
+            let mut out = Outbox::default();
+            out.messages.push((acceptor, Message::Accept(batch)));
+            underway.drop_repeated_entries(&mut out, Instant::now());
+            let ticket = underway.ticket(acceptor).unwrap();
+            underway.on_sent();
+            ticket
+        };
+        let request = Message::CatchUp { from: Instance(0), until: Instance(1) };
+        let _new_proposal = propose(&mut underway, 5);
+        for _ in 0..2 {
+            assert!(!underway.is_too_early(acceptor, &request), "all of one commit are answered");
+        }
+        let answer = propose(&mut underway, 0);
+        assert!(underway.is_too_early(acceptor, &request));
+        drop(answer);
+        assert!(!underway.is_too_early(acceptor, &request));
     }
 
     #[test]
