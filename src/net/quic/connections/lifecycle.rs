@@ -29,11 +29,9 @@ impl Connections {
         let address = connection.peer();
         self.poll(handle, now, output);
 
-        // Its frames would count as under way, and so would not be repeated on the connection that works.
-        let is_replaced = self.current(address).is_some_and(|(current, _)| current != handle);
-        if is_replaced && self.connections.get(&handle).is_some_and(|it| it.is_silent(silence, now))
-        {
-            return self.drop_connection(handle, "there is a newer connection", now, output);
+        self.drop_replaced(address, now, output);
+        if !self.connections.contains_key(&handle) {
+            return;
         }
 
         // The sender repeats nothing that waits here, so no new frame may come that would cause a dial.
@@ -47,6 +45,28 @@ impl Connections {
             tracing::debug!(%error, %address, "cannot dial");
         }
         self.flush(handle, now, output);
+    }
+
+    /// Drops the silent connections to a peer that has another one. Their frames would count as under way, and so would
+    /// not be repeated on the connection that works.
+    pub(super) fn drop_replaced(
+        &mut self,
+        address: SocketAddr,
+        now: Instant,
+        output: &mut dyn Output,
+    ) {
+        while let Some(replaced) = self.replaced_and_silent(address, now) {
+            self.drop_connection(replaced, "there is a newer connection", now, output);
+        }
+    }
+
+    fn replaced_and_silent(&self, address: SocketAddr, now: Instant) -> Option<ConnectionHandle> {
+        let peer = self.peers.get(&address)?;
+        let current = peer.current?;
+        let is_silent = |handle| {
+            self.connections.get(handle).is_some_and(|it| it.is_silent(self.silence(), now))
+        };
+        peer.connections.iter().find(|handle| **handle != current && is_silent(handle)).copied()
     }
 
     /// Handles the events of a connection, and returns the frames that have arrived.

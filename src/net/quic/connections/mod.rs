@@ -156,6 +156,8 @@ impl Connections {
         {
             self.on_alarm(handle, now, output);
         }
+        // The next alarm of a replaced connection may be seconds away.
+        self.drop_replaced(address, now, output);
         if let Addressee::Member(_) = to {
             self.keep_connected(address, now, output)?;
         }

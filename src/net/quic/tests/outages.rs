@@ -189,3 +189,32 @@ fn answers_that_a_cut_has_held_up_go_on_when_the_client_asks_again() {
     network.pass(100 * MILLI);
     assert_eq!(network.frames(client).last(), Some(&vec![23; 1000]));
 }
+
+#[test]
+fn a_connection_that_is_replaced_and_silent_gives_up_its_frames_before_its_next_alarm() {
+    let mut network = Network::new();
+    let (one, other) = (network.member(1), network.member(2));
+    network.time_to_reach(one, other);
+    network.pass(SECOND);
+    // After one late answer, QUIC waits for seconds before it repeats anything.
+    network.delay = 2 * SECOND;
+    network.send(one, other, b"late");
+    network.is_cut = true;
+    network.pass(2 * SECOND - MILLI);
+    network.is_cut = false;
+    network.pass(50 * MILLI);
+    network.is_cut = true;
+    network.pass(2 * SECOND);
+    let lost = network.send(one, other, &[7; 3000]);
+    network.pass(200 * MILLI);
+
+    network.delay = MILLI;
+    network.is_cut = false;
+    network.member(2);
+    network.time_to_reach(other, one);
+    assert!(!lost.is_over(), "the connection was silent when it was replaced");
+    for _ in 0..40 {
+        network.time_to_reach(one, other);
+    }
+    assert!(lost.is_over());
+}
