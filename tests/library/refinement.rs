@@ -20,7 +20,7 @@ use super::model::mutant_with;
 
 /// The maximum number of states of a system that the tests visit one by one. The script `.ci/run` checks a larger
 /// system.
-const VISITED: u128 = 200_000;
+const VISITED: u128 = 250_000;
 
 fn refines(name: &str, backend: Backend) -> Report {
     let report = check(system(name).unwrap(), Held::ToSpecification, backend, &|_| {}).unwrap();

@@ -69,7 +69,7 @@ pub(super) static APPLICATIONS: [System; 16] = [
         },
         also: &[FRESH, SEES],
         left_out: no_clients_and![NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER],
-        states: 164_576,
+        states: 249_056,
         ..SYSTEM
     },
     System {
@@ -276,7 +276,7 @@ pub(super) static APPLICATIONS: [System; 16] = [
         },
         also: &[FRESH, SEES],
         left_out: no_clients_and![NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER],
-        states: 567_968,
+        states: 870_560,
         ..SYSTEM
     },
     System {

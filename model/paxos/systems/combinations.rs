@@ -84,7 +84,7 @@ pub(super) static COMBINATIONS: [System; 9] = [
             ..ONE
         },
         also: &[SEES, DECIDES],
-        states: 65_612_814_656,
+        states: 817_324_282_560,
         ..SYSTEM
     },
     System {
@@ -125,7 +125,7 @@ pub(super) static COMBINATIONS: [System; 9] = [
         },
         also: &[SEES, TRIMS],
         left_out: no_clients_and![NONE_FINAL, NONE_TRUE],
-        states: 458_781_920,
+        states: 435_585_760,
         ..SYSTEM
     },
     System {
