@@ -2,6 +2,19 @@
 
 use super::*;
 
+/// Sends one frame whose acknowledgement arrives after four seconds, and leaves the network cut. The receiver must
+/// acknowledge `within` this time.
+fn acknowledge_late(network: &mut Network, from: SocketAddr, to: SocketAddr, within: Duration) {
+    network.delay = 2 * SECOND;
+    network.send(from, to, b"late");
+    network.is_cut = true;
+    network.pass(2 * SECOND - MILLI);
+    network.is_cut = false;
+    network.pass(within);
+    network.is_cut = true;
+    network.pass(2 * SECOND);
+}
+
 #[test]
 fn the_end_of_a_cut_is_noticed_soon_however_long_it_has_lasted() {
     for seconds in [1, 3, 7, 9, 30] {
@@ -24,14 +37,7 @@ fn late_packets_before_a_cut_do_not_delay_the_next_dial() {
     let mut network = Network::new();
     let (member, client) = (network.member(1), network.client(2));
     network.time_to_reach(client, member);
-    network.delay = 2 * SECOND;
-    network.send(client, member, b"late");
-    network.is_cut = true;
-    network.pass(2 * SECOND - MILLI);
-    network.is_cut = false;
-    network.pass(20 * MILLI);
-    network.is_cut = true;
-    network.pass(2 * SECOND);
+    acknowledge_late(&mut network, client, member, 20 * MILLI);
     let round_trip = network.sockets[&client].connections.round_trip(member);
     assert!(round_trip > 400 * MILLI, "{round_trip:?}");
 
@@ -197,14 +203,7 @@ fn a_connection_that_is_replaced_and_silent_gives_up_its_frames_before_its_next_
     network.time_to_reach(one, other);
     network.pass(SECOND);
     // After one late answer, QUIC waits for seconds before it repeats anything.
-    network.delay = 2 * SECOND;
-    network.send(one, other, b"late");
-    network.is_cut = true;
-    network.pass(2 * SECOND - MILLI);
-    network.is_cut = false;
-    network.pass(50 * MILLI);
-    network.is_cut = true;
-    network.pass(2 * SECOND);
+    acknowledge_late(&mut network, one, other, 50 * MILLI);
     let lost = network.send(one, other, &[7; 3000]);
     network.pass(200 * MILLI);
 
