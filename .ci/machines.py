@@ -14,6 +14,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
@@ -213,6 +214,11 @@ class Cluster:
             self.members[name].terminate()
             self.members[name].wait()
 
+    def restart(self) -> None:
+        """Kills all members, and starts them again."""
+        self.kill(*self.members)
+        self.start(*self.members)
+
     def wait_until_healthy(self) -> None:
         if not soon(lambda: self.run("status").returncode == 0, 30):
             raise RuntimeError(f"the cluster does not become healthy:\n{self.run('status').stdout}")
@@ -234,6 +240,14 @@ class Cluster:
     def load(self, clients: int, commands: int, *options: str) -> Any:
         """Returns the report of `synod load`."""
         return json.loads(self.must("load", f"--clients={clients}", f"--commands={commands}", "--json", *options))
+
+    def longest_put(self, fault: Callable[[], object], clients: int = 1) -> float:
+        """Returns the longest put while the fault happens, in milliseconds. A put is due in each millisecond."""
+        with ThreadPoolExecutor() as pool:
+            load = pool.submit(self.load, clients, 1000, "--rate=1000", "--timeout=15")
+            time.sleep(0.3)
+            fault()
+            return float(load.result()["latency_us"]["max"] / 1000)
 
 
 @contextmanager
