@@ -718,7 +718,7 @@ pub enum Message {
         /// The leader that the sender believes to be primary, if any.
         primary: Option<LeaderId>,
     },
-    /// Leader to primary: the sender has a durable snapshot.
+    /// Leader to primary: the sender has a durable snapshot. Primary to leader: the same, and the receiver should make one.
     Kept {
         /// The first instance that the snapshot does not cover.
         until: Instance,

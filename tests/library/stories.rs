@@ -393,6 +393,41 @@ fn a_backup_from_a_slow_disk_does_not_depose_the_primary() {
     assert!(matches!(answers[..], [Transfer::Piece { at: 0, .. }, ..]), "{answers:?}");
 }
 
+/// No further command makes a snapshot due.
+#[test]
+fn an_acceptor_does_not_wait_for_decrees_that_a_restarted_primary_lacks() {
+    let mut settings = members(3);
+    settings.limits.snapshot = 1500;
+    let mut cluster = Script::new(settings);
+    cluster.elect(0);
+    let refuse_snapshots = |cluster: &Script, refuses| {
+        for follower in &cluster.members[1..] {
+            follower.roles[0].disk.refuse_snapshots(refuses);
+        }
+    };
+    // The followers skip the second snapshot, because they have not saved the first.
+    refuse_snapshots(&cluster, true);
+    put_bytes(&mut cluster, 2000);
+    let first = cluster.leader(0).learner().first_unchosen();
+    cluster.until(|cluster| cluster.leader(0).snapshots().kept().is_some());
+    cluster.kill(2);
+    put_bytes(&mut cluster, 2000);
+    cluster.until(|cluster| cluster.leader(0).snapshots().kept_until() > first);
+    refuse_snapshots(&cluster, false);
+    cluster.until(|cluster| cluster.leader(1).snapshots().kept().is_some());
+    cluster.kill(0);
+    cluster.start(0);
+    cluster.elect(0);
+    let second = cluster.leader(0).learner().trimmed();
+    assert!(cluster.leader(1).snapshots().kept_until() < second);
+
+    cluster.members[2].roles[0].disk.refuse_snapshots(true);
+    cluster.start(2);
+    cluster.until(|cluster| cluster.members[2].is_up());
+    assert!(cluster.acceptor(2).first_missing() < second);
+    cluster.until(|cluster| cluster.acceptor(2).first_missing() >= second);
+}
+
 /// A follower with a local read catches up by a snapshot that ends with a Close, and no decree follows.
 #[test]
 fn a_snapshot_answers_a_local_read() {

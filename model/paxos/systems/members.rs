@@ -165,7 +165,7 @@ pub(super) static MEMBERS: [System; 15] = [
         },
         also: &[TRIMS],
         left_out: no_clients_and![NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER,],
-        states: 209_230_681_340_964,
+        states: 209_500_805_729_316,
         ..SYSTEM
     },
     System {
@@ -212,7 +212,7 @@ pub(super) static MEMBERS: [System; 15] = [
         },
         also: &[ANSWERED, TRIMS, "a session has expired"],
         left_out: &[],
-        states: 6_109_402_228,
+        states: 6_154_030_708,
         ..SYSTEM
     },
     System {

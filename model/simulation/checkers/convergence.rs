@@ -61,7 +61,7 @@ pub fn unknown_change(cluster: &Cluster, closed_epochs: u32) -> Option<String> {
 }
 
 /// Returns the first instance whose decree the primary can still give to an acceptor. After a restart, it has none from
-/// before its snapshot. Leaders that have skipped this snapshot keep the trim point lower, until the next one is due.
+/// before its snapshot. A member that has skipped this snapshot may keep wrong votes below it, until the next one is due.
 pub(super) fn first_at_primary(cluster: &Cluster) -> Instance {
     let primary = cluster.current_primary().and_then(|member| cluster.members[member].leader());
     primary.map(|primary| primary.learner().trimmed()).unwrap_or_default()
@@ -104,7 +104,7 @@ fn untold_election(cluster: &Cluster, ledger: &Ledger) -> Option<String> {
 }
 
 fn missing_votes(cluster: &Cluster, end: Instance) -> Option<String> {
-    let first = first_at_primary(cluster);
+    let first = cluster.members[cluster.current_primary()?].leader()?.snapshots().trimmed();
     cluster.listed_roles().find_map(|role| {
         let State::Acceptor(acceptor) = role.state()? else { return None };
         let from = first.max(acceptor.trimmed());

@@ -761,6 +761,9 @@ impl Leader {
             return;
         }
         // After a restart, the log begins at the own snapshot, which may be above the trim point.
+        if from < state.learner.trimmed() {
+            self.ask_for_snapshots(state, step);
+        }
         let (from, limit) = (from.max(state.learner.trimmed()), self.setup.limits.resend);
         let decrees = (step.rules.page)(&state.learner, from, until, limit);
         for batch in self.batches(primary.ballot, from.number(decrees.iter()), step) {

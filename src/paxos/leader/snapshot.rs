@@ -11,6 +11,10 @@
 //! decrees. A leader still keeps the last decrees before its last snapshot, because other leaders may
 //! ask for them. A leader that has missed trimmed decrees gets a snapshot instead.
 //!
+//! A primary that has restarted lacks the decrees before its own snapshot, so it cannot send them to an acceptor that
+//! has missed them. Only trimming closes that gap. The primary then tells the other leaders of its snapshot, and those
+//! that have skipped it make one.
+//!
 //! Commands may arrive faster than a snapshot can be written. A primary whose log has twice as many
 //! bytes as [`Setup::store`](crate::paxos::Setup::store) lets new commands wait until its snapshot is on
 //! disk, so that the log does not outgrow the memory.
@@ -275,18 +279,16 @@ impl State {
         self.cover_close(step);
     }
 
-    /// Makes a snapshot if none covers the last Close, and none is being written.
     fn cover_close(&mut self, step: &mut Step) {
-        if self.snapshots.saving.is_none() && self.snapshots.kept_until() < self.epoch().begin {
+        self.cover(self.epoch().begin, step);
+    }
+
+    /// Makes a snapshot if none covers the instances below `until`, and none is being written.
+    fn cover(&mut self, until: Instance, step: &mut Step) {
+        if self.snapshots.saving.is_none() && self.snapshots.kept_until() < until {
             let snapshot = self.executor.snapshot(self.learner.first_unchosen(), step.rules);
             self.snapshots.save(Arc::new(snapshot), step);
         }
-    }
-
-    /// Another leader has a durable snapshot of all instances below `until`.
-    pub(crate) fn on_kept(&mut self, peer: LeaderId, until: Instance) {
-        let known = self.snapshots.others.entry(peer).or_default();
-        *known = until.max(*known);
     }
 
     /// Deletes trimmed decrees, at most `most` per call.
@@ -324,6 +326,34 @@ impl Leader {
             step.send(primary, Message::Kept { until });
         }
         state.trim(self.setup.trims);
+    }
+
+    /// An acceptor needs decrees that this primary no longer has. If they are not trimmed yet, other leaders lack a
+    /// snapshot of them.
+    pub(crate) fn ask_for_snapshots(&self, state: &State, step: &mut Step) {
+        let until = state.learner.trimmed().min(state.snapshots.kept_until());
+        if state.snapshots.trimmed < until && self.setup.has(Switch::Audits) {
+            step.broadcast(self.others(), &Message::Kept { until });
+        }
+    }
+
+    /// Another leader has a durable snapshot of all instances below `until`. If the primary says so, it needs more such
+    /// snapshots.
+    pub(crate) fn on_kept(
+        &self,
+        state: &mut State,
+        peer: LeaderId,
+        until: Instance,
+        step: &mut Step,
+    ) {
+        let known = state.snapshots.others.entry(peer).or_default();
+        *known = until.max(*known);
+        if matches!(state.stance, Stance::Follower(Some(primary)) if primary == peer)
+            && until <= state.learner.first_unchosen()
+            && self.setup.has(Switch::Audits)
+        {
+            state.cover(until, step);
+        }
     }
 
     /// Members may have deleted their votes and decrees below `until`. A candidate that does not
