@@ -22,7 +22,11 @@ const CLIENT_FIRST_REPEAT: Duration = Duration::from_millis(100);
 
 /// While earlier dials are unanswered, a new one is repeated only once, after this pause. The system keeps the packets
 /// for a machine that is off for some seconds, and they take the room of all other peers in the socket's send buffer.
-const REDIAL_REPEAT: Duration = Duration::from_millis(300);
+const REDIAL_REPEAT: Duration = Duration::from_millis(260);
+
+/// That pause is longer by a random part of this time. A member dials all its peers at once, and in the same order, so a
+/// link with a short queue would otherwise drop the same dials each time.
+const REDIAL_JITTER: Duration = Duration::from_millis(80);
 
 impl Connections {
     /// Dials a member, unless it has a good connection, or a recent dial is still under way.
@@ -81,7 +85,8 @@ impl Connections {
         }
         let mut connection = Connection::new(quic, Some(key), first_id, now);
         if !unanswered.is_empty() {
-            connection.stay_quiet(now + REDIAL_REPEAT);
+            let jitter = REDIAL_JITTER * u32::from(first_id[0]) / u32::from(u8::MAX);
+            connection.stay_quiet(now + REDIAL_REPEAT + jitter);
         } else if self.settings.role.is_none() {
             connection.stay_quiet(now + CLIENT_FIRST_REPEAT);
         }

@@ -84,6 +84,8 @@ struct Network {
     /// The size of the largest datagram.
     path: usize,
     is_cut: bool,
+    /// The number of packets that can be in flight. Further ones are lost.
+    capacity: usize,
     /// A socket whose packets arrive, but which receives none.
     deaf: Option<SocketAddr>,
     /// True if a socket sees the packets that arrive at the same time as unread, as a busy receiver does.
@@ -104,6 +106,7 @@ impl Network {
             delay: MILLI,
             path: 1232,
             is_cut: false,
+            capacity: usize::MAX,
             deaf: None,
             is_busy: false,
             sockets: BTreeMap::new(),
@@ -162,7 +165,7 @@ impl Network {
 
     fn inject(&mut self, packet: Packet) {
         self.sent.push(packet.clone());
-        if !self.is_cut && self.deaf != Some(packet.to) {
+        if !self.is_cut && self.deaf != Some(packet.to) && self.in_flight.len() < self.capacity {
             self.in_flight.insert((self.now + self.delay, self.sent.len()), packet);
         }
     }

@@ -140,6 +140,22 @@ fn frames_for_a_peer_that_is_gone_are_bounded_in_bytes_and_in_age() {
 }
 
 #[test]
+fn dials_to_peers_that_are_gone_do_not_crowd_out_another_for_ever() {
+    let mut network = Network::new();
+    network.capacity = 2;
+    let (from, to) = (network.member(1), network.member(4));
+    let began = network.now;
+    while network.frames(to).is_empty() {
+        assert!(network.now < began + 2 * SECOND, "nothing arrives");
+        for peer in [address(2), address(3), to] {
+            network.send(from, peer, b"heartbeat");
+        }
+        network.pass(30 * MILLI);
+    }
+    assert!(network.now > began + 500 * MILLI, "the first dial was not lost");
+}
+
+#[test]
 fn a_peer_that_is_gone_gets_only_eight_packets_a_second() {
     let mut network = Network::new();
     let (one, other) = (network.member(1), network.member(2));
