@@ -85,7 +85,8 @@ impl Connections {
         }
         let mut connection = Connection::new(quic, Some(key), first_id, now);
         if !unanswered.is_empty() {
-            let jitter = REDIAL_JITTER * u32::from(first_id[0]) / u32::from(u8::MAX);
+            let random = first_id.first().copied().unwrap_or_default();
+            let jitter = REDIAL_JITTER * u32::from(random) / u32::from(u8::MAX);
             connection.stay_quiet(now + REDIAL_REPEAT + jitter);
         } else if self.settings.role.is_none() {
             connection.stay_quiet(now + CLIENT_FIRST_REPEAT);
