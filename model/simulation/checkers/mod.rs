@@ -155,6 +155,10 @@ impl Checkers {
             return Ok(());
         }
         if let Some(leader) = cluster.role_at(turn.place).leader() {
+            let (active, newest) = (turn.after.version, leader.executor().machine().version());
+            if active > newest {
+                fail!("a leader with version {newest} goes on in a log of version {active}");
+            }
             let has_learned = turn.before.chosen < turn.after.chosen;
             if has_learned {
                 self.ledger.check_sessions(leader, &cluster.config.limits)?;

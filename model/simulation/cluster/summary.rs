@@ -19,6 +19,8 @@ pub struct Summary {
     pub kept: Instance,
     /// True if a leader's state machine on disk has commands that its log still lacks.
     pub is_machine_ahead: bool,
+    /// The version that is active in a leader's state machine.
+    pub version: u32,
     pub promised: Ballot,
     pub trimmed: Instance,
     /// The first instance at which an acceptor has no vote.
@@ -43,6 +45,7 @@ impl Summary {
                     .executor()
                     .machine()
                     .is_ahead_of(leader.learner().first_unchosen()),
+                version: leader.executor().machine().active(),
                 ..Summary::default()
             },
             State::Acceptor(acceptor) => Summary {

@@ -49,6 +49,8 @@ pub enum Fault {
     Mistake(usize, Mistake),
     /// A member would start without the newest version of the state machine.
     OldProgram(usize),
+    /// An operator restarts a member with a program that lacks the newest version of the state machine.
+    RollBack(usize),
     /// All keys are replaced, on one machine after the other.
     RotateKeys,
     /// The state machine of a member fails at every put, until an operator restarts the member.
@@ -73,7 +75,7 @@ impl Fault {
             Fault::DamageJournal(_) => "damaged journals",
             Fault::DamageSnapshot(_) => "damaged snapshots",
             Fault::Twice(_) | Fault::Mistake(..) => "operators' mistakes",
-            Fault::OldProgram(_) => "old programs",
+            Fault::OldProgram(_) | Fault::RollBack(_) => "old programs",
             Fault::RotateKeys => "changes of keys",
             Fault::Panics(_) => "panics at one member",
             Fault::Step(..) => "clocks that jump",
@@ -107,6 +109,7 @@ impl Fault {
             Fault::Full(own) => Fault::Full(aim(*own)),
             Fault::NoSnapshots(own) => Fault::NoSnapshots(aim(*own)),
             Fault::DamageSnapshot(own) => Fault::DamageSnapshot(aim(*own)),
+            Fault::RollBack(own) => Fault::RollBack(aim(*own)),
             Fault::Panics(own) => Fault::Panics(aim(*own)),
             other => other.clone(),
         }
@@ -164,6 +167,8 @@ pub enum Moment {
     Trim,
     /// A role has entered another epoch.
     Epoch,
+    /// A new version has become active in a leader's state machine.
+    Activation,
     /// A leader has sent a piece of a snapshot to another leader.
     Piece,
     /// A role has sent a frame of this kind to another member.
@@ -215,6 +220,7 @@ impl Moment {
             Moment::Snapshot => before.kept < after.kept,
             Moment::Trim => before.trimmed < after.trimmed,
             Moment::Epoch => before.epoch < after.epoch,
+            Moment::Activation => before.version < after.version,
             Moment::Piece => {
                 let is_piece = |transfer: &Transfer| matches!(transfer, Transfer::Piece { .. });
                 cluster.is_sending(Kind::Transfer, false)

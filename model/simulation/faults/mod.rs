@@ -209,6 +209,12 @@ impl Faults {
                 software.is_old = true;
                 software.was_rolled_back = has_run;
             }
+            Fault::RollBack(member) => {
+                let software = &mut cluster.members[member].software;
+                software.is_old = true;
+                software.was_rolled_back = true;
+                cluster.restart(member);
+            }
             Fault::Panics(member) => {
                 cluster.members[member].software.is_ailing =
                     !is_changing && others_can_object(cluster);
@@ -251,7 +257,9 @@ impl Faults {
                     mistake.undo(cluster)?;
                 }
             }
-            Fault::OldProgram(member) => cluster.members[member].software.is_old = false,
+            Fault::OldProgram(member) | Fault::RollBack(member) => {
+                cluster.members[member].software.is_old = false
+            }
             Fault::Panics(member) => {
                 cluster.members[member].software.is_ailing = false;
                 cluster.restart(member);

@@ -442,6 +442,10 @@ impl Timeline<'_> {
                 2 if may_roll_back => {
                     self.add(at / 2, self.now - at / 2, Fault::OldProgram(member))
                 }
+                // At a later time, the old program would find the new version in a snapshot, and not start at all.
+                3 if may_roll_back => {
+                    self.add_aimed(Time::ZERO, self.now, Fault::RollBack(0), Moment::Activation)
+                }
                 _ => {}
             }
         }
