@@ -75,6 +75,13 @@ impl Cluster {
         self.kill(member);
     }
 
+    /// From its next start on, the member lacks the newest version of the state machine.
+    pub fn install_old_program(&mut self, member: usize) {
+        let member = &mut self.members[member];
+        member.software.is_old = true;
+        member.software.was_rolled_back = member.installations > 0;
+    }
+
     pub fn pause(&mut self, member: usize) {
         self.members[member].is_paused = true;
     }

@@ -203,16 +203,9 @@ impl Faults {
             Fault::Mistake(member, mistake) => {
                 self.mistake = Some(OngoingMistake::new(cluster, member, Some(mistake)));
             }
-            Fault::OldProgram(member) => {
-                let has_run = cluster.members[member].installations > 0;
-                let software = &mut cluster.members[member].software;
-                software.is_old = true;
-                software.was_rolled_back = has_run;
-            }
+            Fault::OldProgram(member) => cluster.install_old_program(member),
             Fault::RollBack(member) => {
-                let software = &mut cluster.members[member].software;
-                software.is_old = true;
-                software.was_rolled_back = true;
+                cluster.install_old_program(member);
                 cluster.restart(member);
             }
             Fault::Panics(member) => {
