@@ -22,6 +22,9 @@ pub fn missing(cluster: &Cluster, checkers: &Checkers) -> Option<String> {
     if ends.iter().any(|end| *end != ends[0]) {
         return Some(format!("leaders know the histories up to {ends:?}"));
     }
+    if cluster.leaders().any(|leader| leader.learner().known_until() > ends[0]) {
+        return Some("a leader has not applied all that it knows to be chosen".to_owned());
+    }
     let expires_keys =
         checkers.expectations.queries.is_none() && !checkers.expectations.has_wrong_time;
     let has_locks =
