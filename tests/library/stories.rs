@@ -507,8 +507,7 @@ fn a_member_that_is_being_removed_is_still_needed() {
     cluster.put();
     cluster.until(|cluster| cluster.leader(0).executor().machine().active() == 1);
     cluster.begin_change(Plan::Remove(0));
-    cluster.members[0].software.is_old = true;
-    cluster.members[0].software.was_rolled_back = true;
+    cluster.install_old_program(0);
     cluster.restart(0);
     cluster.finish();
     assert!(!cluster.members[0].software.is_old, "the old program has never ended");
@@ -524,8 +523,7 @@ fn an_old_program_saves_no_replies_to_commands_that_it_has_not_applied() {
     cluster.kill(2);
     cluster.put();
     let after_put = cluster.leader(0).learner().first_unchosen();
-    cluster.members[2].software.is_old = true;
-    cluster.members[2].software.was_rolled_back = true;
+    cluster.install_old_program(2);
     cluster.start(2);
     cluster.until(|cluster| !cluster.members[2].software.is_old);
     cluster.add_load(20 * MILLI);
