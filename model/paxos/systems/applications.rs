@@ -97,7 +97,7 @@ pub(super) static APPLICATIONS: [System; 16] = [
         },
         also: &[ANSWERED, OWN_READS],
         left_out: &[NONE_REJECTED, NONE_UNKNOWN],
-        states: 31_648_359,
+        states: 40_956_519,
         ..SYSTEM
     },
     System {
