@@ -6,6 +6,7 @@ use std::time::Duration;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use synod_etcd::api::*;
 use synod_etcd::client::Stream;
+use tokio::task::JoinSet;
 
 use crate::common::cluster::*;
 use crate::common::*;
@@ -46,6 +47,13 @@ async fn watch(etcd: &Etcd, numbers: Range<usize>) -> Stream {
     stream
 }
 
+async fn read_events(mut stream: Stream, count: usize) -> Stream {
+    for _ in 0..count {
+        assert_eq!(next(&mut stream).await.events.len(), 1);
+    }
+    stream
+}
+
 impl Job {
     /// Returns the streams that must stay open while the memory is measured.
     async fn run(self, cluster: &Cluster, count: usize) -> Vec<Stream> {
@@ -65,15 +73,10 @@ impl Job {
             }
         }
         let each = count.checked_div(streams.len()).unwrap_or(0);
-        let write = fill(&etcd, count, |number| put(&key(number), [7; 64]));
-        let read = async {
-            for stream in &mut streams {
-                for _ in 0..each {
-                    assert_eq!(next(stream).await.events.len(), 1);
-                }
-            }
-        };
-        tokio::join!(write, read);
+        // One stream may fall behind the others, and h2 ends a connection on which too many small frames stay unread.
+        let readers: JoinSet<_> = streams.into_iter().map(|it| read_events(it, each)).collect();
+        fill(&etcd, count, |number| put(&key(number), [7; 64])).await;
+        let streams = readers.join_all().await;
         assert_eq!(etcd.range(get_all()).await.unwrap().kvs.len(), count);
         streams
     }
