@@ -453,8 +453,11 @@ fn every_printed_command_shows_what_was_found() {
     for (line, violated) in [
         ("check --mutant stale-accept", "one value per instance"),
         ("check --mutant stale-accept --refinement", "acceptors vote as specified"),
-        ("simulate --seed 1 --mutant stale-accept", "acceptors vote as specified"),
-        ("simulate --seed 1 --mutant timer-lost-on-restart --clients 1", "the cluster works"),
+        ("simulate --seed 1 --runs 99 --mutant stale-accept", "acceptors vote as specified"),
+        (
+            "simulate --seed 1 --runs 99 --mutant timer-lost-on-restart --clients 1",
+            "the cluster works",
+        ),
         ("prove --fault stale-accept", "abstentions are true"),
         ("prove --without 'quorums meet'", "lower ballots are over"),
         ("replay 'what happened' --config test/cluster.toml", ""),
