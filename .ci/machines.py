@@ -241,6 +241,10 @@ class Cluster:
         """Returns the report of `synod load`."""
         return json.loads(self.must("load", f"--clients={clients}", f"--commands={commands}", "--json", *options))
 
+    def processor_seconds(self) -> dict[str, float]:
+        """Returns the processor time of each member, from the clock that Linux has for each process."""
+        return {name: time.clock_gettime(~member.pid << 3 | 2) for name, member in self.members.items()}
+
     def longest_put(self, fault: Callable[[], object], clients: int = 1) -> float:
         """Returns the longest put while the fault happens, in milliseconds. A put is due in each millisecond."""
         with ThreadPoolExecutor() as pool:
