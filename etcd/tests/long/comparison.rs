@@ -5,7 +5,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::cluster::Cluster;
+use rustix::process::Signal;
+
+use crate::common::cluster::{Cluster, PROGRAM};
 use crate::kubernetes_load::KubernetesLoad;
 use crate::setting;
 use crate::timing::{Puts, median};
@@ -65,20 +67,20 @@ impl<'c> Meter<'c> {
 }
 
 impl Load {
-    async fn measure(self, mut cluster: Cluster, length: Duration) -> Figures {
+    async fn measure(self, cluster: &mut Cluster, length: Duration) -> Figures {
         cluster.start_all().await;
         let (Load::Rate(puts) | Load::Latency(puts)) = self else {
-            let load = KubernetesLoad::prepare(&cluster).await;
-            let meter = Meter::start(&cluster);
+            let load = KubernetesLoad::prepare(cluster).await;
+            let meter = Meter::start(cluster);
             let outcome = load.run(length).await;
             let mut figures = meter.stop(outcome.requests);
             let delay = outcome.event_delays.at(0.99);
             figures.push(("from a write to its event, 99th percentile in ms", delay));
             return figures;
         };
-        let connections = puts.connect(&cluster, cluster.primary().await).await;
+        let connections = puts.connect(cluster, cluster.primary().await).await;
         puts.send(&connections, WARM_UP).await;
-        let meter = Meter::start(&cluster);
+        let meter = Meter::start(cluster);
         let times = puts.send(&connections, length).await;
         if matches!(self, Load::Rate(_)) {
             return meter.stop(times.count());
@@ -101,13 +103,22 @@ fn with_spread(rounds: impl Iterator<Item = f64>) -> String {
     format!("{median:.decimals$} ({lowest:.decimals$} to {highest:.decimals$})")
 }
 
+fn empty() -> Cluster {
+    Cluster::empty(MEMBERS, OPTIONS).with_tls()
+}
+
+/// `SYNOD_PROGRAM` takes the place of the synod-etcd that cargo has built for the test.
+fn of_synod_etcd() -> Cluster {
+    let program = std::env::var("SYNOD_PROGRAM").unwrap_or_else(|_| PROGRAM.to_owned());
+    empty().for_peers().with_program(&program)
+}
+
 /// `SYNOD_LOAD` picks the loads whose names contain it. `SYNOD_BASELINE` is another build of synod-etcd, which takes the
 /// place of etcd.
 #[tokio::test]
 async fn loads_beside_etcd() {
     let wanted = std::env::var("SYNOD_LOAD").unwrap_or_default();
     let length = Duration::from_secs(setting("SYNOD_SECONDS", 3));
-    let empty = || Cluster::empty(MEMBERS, OPTIONS).with_tls();
     let baseline = std::env::var("SYNOD_BASELINE").ok();
     let peer = || match &baseline {
         Some(program) => empty().for_peers().with_program(program),
@@ -120,8 +131,8 @@ async fn loads_beside_etcd() {
     for (name, load) in LOADS.iter().filter(|(name, _)| name.contains(&wanted)) {
         let mut rounds = Vec::new();
         for _ in 0..setting("SYNOD_ROUNDS", 7) {
-            let theirs = load.measure(peer(), length).await;
-            let ours = load.measure(empty().for_peers(), length).await;
+            let theirs = load.measure(&mut peer(), length).await;
+            let ours = load.measure(&mut of_synod_etcd(), length).await;
             rounds.push((theirs, ours));
         }
         for (row, (figure, _)) in rounds[0].0.iter().enumerate() {
@@ -133,6 +144,20 @@ async fn loads_beside_etcd() {
                 with_spread(pairs().map(|(_, ours)| ours)),
                 with_spread(pairs().map(|(theirs, ours)| ours / theirs)),
             );
+        }
+    }
+}
+
+/// Runs each load once, and stops the members in order, so that they write their profiles.
+#[tokio::test]
+#[ignore = "packaging/train runs it"]
+async fn training() {
+    for (_, load) in LOADS {
+        let mut cluster = of_synod_etcd();
+        load.measure(&mut cluster, Duration::from_secs(5)).await;
+        for member in 0..MEMBERS {
+            cluster.signal(member, Signal::TERM);
+            assert_eq!(cluster.exit_code(member).await, Some(0));
         }
     }
 }
