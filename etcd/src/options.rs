@@ -138,9 +138,13 @@ impl Limits {
         self.max_response_bytes.unwrap_or(u32::try_from(whole_store).unwrap_or(u32::MAX)) as usize
     }
 
+    pub fn has_default_quota(&self) -> bool {
+        self.quota_backend_bytes == 0
+    }
+
     /// Returns the quota in bytes. A negative option gives a number that no store reaches.
     pub fn quota(&self) -> u64 {
-        if self.quota_backend_bytes == 0 { 2 << 30 } else { self.quota_backend_bytes as u64 }
+        if self.has_default_quota() { 2 << 30 } else { self.quota_backend_bytes as u64 }
     }
 }
 

@@ -89,8 +89,7 @@ impl Schedule {
 impl Front {
     pub(super) async fn compact_automatically(&self, retention: Option<Retention>) {
         let Some(retention) = retention else { return };
-        let size_limit = self.limits.quota().min(self.memory_limit);
-        let mut schedule = Schedule::new(retention, size_limit, Instant::now());
+        let mut schedule = Schedule::new(retention, self.size_limit.bytes(), Instant::now());
         loop {
             sleep(schedule.interval()).await;
             let Ok(view) = self.local().await else { continue };

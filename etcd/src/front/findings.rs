@@ -7,6 +7,7 @@ use synod::{HealthState, Reporter, StateMachine};
 use tokio::time::interval;
 
 use super::Front;
+use super::size_limit::SizeLimit;
 use crate::metrics::StoreFigures;
 use crate::store::Store;
 
@@ -15,7 +16,6 @@ const INTERVAL: Duration = Duration::from_millis(250);
 impl Front {
     /// Keeps the member's findings and metrics up to date with its store.
     pub(super) async fn report_health(&self) {
-        let quota = self.limits.quota();
         let mut interval = interval(INTERVAL);
         loop {
             interval.tick().await;
@@ -26,13 +26,13 @@ impl Front {
                     revision: store.keys.revision,
                     compacted: store.keys.compacted,
                 });
-                report(&store, quota, &self.reporter);
+                report(&store, self.size_limit, &self.reporter);
             }
         }
     }
 }
 
-fn report(store: &Store, quota: u64, reporter: &Reporter) {
+fn report(store: &Store, limit: SizeLimit, reporter: &Reporter) {
     let update = |name, applies: bool, state, message: &dyn std::fmt::Display| {
         if applies {
             reporter.raise(name, state, message);
@@ -40,21 +40,23 @@ fn report(store: &Store, quota: u64, reporter: &Reporter) {
             reporter.clear(name);
         }
     };
+    let remedy = limit.remedy();
     let has_alarm = !store.meta.alarms.is_empty();
     update(
         "nospace",
         has_alarm,
         HealthState::Down,
-        &"the alarm NOSPACE refuses puts and new leases. Delete keys or raise --quota-backend-bytes, compact, and run \
-          `etcdctl alarm disarm`. See \"A full store\" in docs/etcd.md",
+        &format_args!(
+            "the alarm NOSPACE refuses puts and new leases. Delete keys and compact, or {remedy}. Then run \
+             `etcdctl alarm disarm`. See \"A full store\" in docs/etcd.md"
+        ),
     );
     update(
         "quota",
-        !has_alarm && store.size() > quota / 5 * 4,
+        !has_alarm && store.size() > limit.bytes() / 5 * 4,
         HealthState::Degraded,
         &format_args!(
-            "the store has more than 80 % of its quota of {quota} bytes. Compact, delete keys, or raise \
-             --quota-backend-bytes"
+            "the store has more than 80 % of its {limit}. Compact, delete keys, or {remedy}"
         ),
     );
     update(

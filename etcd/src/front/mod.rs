@@ -22,6 +22,7 @@ mod planner;
 mod proposal;
 pub mod response_memory;
 mod scrape;
+mod size_limit;
 pub mod span_index;
 mod watch;
 pub mod watchers;
@@ -45,6 +46,7 @@ pub use self::lease::MAX_RENEWALS;
 use self::proposal::Proposal;
 pub use self::proposal::propose;
 use self::response_memory::ResponseMemory;
+use self::size_limit::SizeLimit;
 pub use self::watch::WatchStream;
 use self::workers::Workers;
 use crate::api::*;
@@ -74,8 +76,7 @@ pub struct Front {
     pub response_memory: Arc<ResponseMemory>,
     pub workers: Workers,
     pub metrics: Metrics,
-    /// The size of the store at which this member, as the primary, refuses writes whatever the quota is.
-    memory_limit: u64,
+    size_limit: SizeLimit,
     config: ClusterConfig,
     name: String,
     /// `None` unless the member was started with options for peers.
@@ -123,7 +124,7 @@ impl Front {
             response_memory: Arc::new(ResponseMemory::new(limits.unread_responses())),
             workers: Workers::default(),
             metrics,
-            memory_limit: config.store_limit_of(member.name())?,
+            size_limit: SizeLimit::new(&limits, config.store_limit_of(member.name())?),
             config: config.clone(),
             name: member.name().into(),
             peers,

@@ -174,7 +174,7 @@ impl Metrics {
 
     #[rustfmt::skip]
     fn write_store(&self, page: &mut Page, quota: u64) {
-        page.gauge("etcd_server_quota_backend_bytes", "The quota of the store", quota as f64);
+        page.gauge("etcd_server_quota_backend_bytes", "The size at which the store is full", quota as f64);
         let Some(StoreFigures { bytes, applied, revision, compacted }) = *lock(&self.store) else { return };
         page.gauge("etcd_mvcc_db_total_size_in_bytes", "The size that the quota counts", bytes as f64);
         page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same: the store has no free pages", bytes as f64);
