@@ -477,7 +477,7 @@ impl Services {
             return Intake { ready: &[], has_overflowed: false };
         };
         leader.clients.confirm_pending(sender, requests, view, out);
-        let (ready, waiting) = leader.clients.split(sender.id, requests, view);
+        let (ready, waiting) = leader.clients.split(sender, requests, view);
         let are_queued = leader.clients.keep(sender, waiting, view, out);
         Intake { ready, has_overflowed: !are_queued }
     }

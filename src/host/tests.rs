@@ -148,7 +148,8 @@ fn the_read_of_a_client_passes_although_those_of_members_fill_the_window() {
     }
     let reads = [read(5000), read(5001)];
     let requests = [reads[0].view(), reads[1].view()];
-    let (at_once, later) = Clients::default().split(client(), &requests, bench.core.view());
+    let sender = Sender { id: client(), quota: None, timeout: None };
+    let (at_once, later) = Clients::default().split(sender, &requests, bench.core.view());
     assert_eq!((at_once.len(), later.len()), (1, 1));
 }
 
@@ -187,9 +188,9 @@ fn clients_wait_for_room_only_as_long_as_they_repeat_their_requests() {
     clients.begin_turn(bench.core.view());
     let commands = Vec::from_iter((0..5000).map(command));
     let requests = Vec::from_iter(commands.iter().map(Command::view));
-    let (at_once, later) = clients.split(client(), &requests, bench.core.view());
-    assert_eq!((at_once.len(), later.len()), (4096, 904));
     let older_client = Sender { id: client(), quota: None, timeout: None };
+    let (at_once, later) = clients.split(older_client, &requests, bench.core.view());
+    assert_eq!((at_once.len(), later.len()), (4096, 904));
     let out = &mut Outbox::default();
     assert!(clients.keep(older_client, later, bench.core.view(), out));
     assert!(clients.release(bench.core.view(), out).is_empty(), "the turn has had its share");
@@ -199,6 +200,42 @@ fn clients_wait_for_room_only_as_long_as_they_repeat_their_requests() {
     clients.begin_turn(bench.core.view());
     let released = clients.release(bench.core.view(), out);
     assert!(released.iter().map(|(_, (it, _))| it).eq(&commands[4999..]));
+}
+
+#[test]
+fn a_busy_primary_with_an_empty_queue_refuses_a_request_that_would_be_late() {
+    let (mut bench, mut clients) = (Bench::primary(Sum::<1>::default()), Clients::default());
+    // With commands of 20 ms, and a round trip of 200 ms, the primary has room for eight.
+    for round in 1..5 {
+        clients.begin_turn(bench.core.view());
+        for number in round * 10..(round + 1) * 10 {
+            bench.step(Input::Requests(client(), &[command(number).view()]));
+        }
+        clients.pace(bench.core.view(), &mut Outbox::default());
+        bench.step(Input::Timer(Timer::Propose));
+        bench.pass(200);
+        clients.pace(bench.core.view(), &mut Outbox::default());
+        clients.end_turn(bench.core.view(), &Outbox::default());
+    }
+    let mut is_taken = |bench: &Bench, millis| {
+        let view = bench.core.view();
+        let timeout = Some(Duration::from_millis(millis));
+        let sender = Sender { id: client(), quota: None, timeout };
+        let command = command(0);
+        let requests = [command.view()];
+        let mut out = Outbox::default();
+        clients.begin_turn(view);
+        let (at_once, later) = clients.split(sender, &requests, view);
+        clients.keep(sender, later, view, &mut out);
+        assert_eq!(out.tally.refused, later.len() as u64, "nothing is queued");
+        !at_once.is_empty()
+    };
+    assert!(is_taken(&bench, 100), "an idle primary loses nothing by trying");
+    for number in 1..4 {
+        bench.step(Input::Requests(client(), &[command(number).view()]));
+    }
+    assert!(!is_taken(&bench, 100));
+    assert!(is_taken(&bench, 1000));
 }
 
 #[test]

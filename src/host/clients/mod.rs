@@ -286,21 +286,39 @@ impl Clients {
         }
     }
 
+    /// Returns true if the requests in flight keep a primary's state machine busy for a while.
+    fn is_busy(&self, is_read: bool, view: View<'_>) -> bool {
+        let unanswered = view.leader().map_or(0, |leader| leader.unanswered(is_read).0);
+        self.lane(is_read).rate.is_busy_with(unanswered) && view.is_primary()
+    }
+
+    /// Returns true if a request would be answered too late, even with nothing ahead of it in the queue.
+    ///
+    /// A primary that is not busy takes any request. Otherwise too long a forecast could refuse every request, and with
+    /// none served, no new measurement would correct the forecast.
+    fn is_too_busy_for(&self, is_read: bool, timeout: Duration, view: View<'_>) -> bool {
+        self.is_busy(is_read, view)
+            && !self.forecast(is_read, Amount::default(), view).is_within(timeout)
+    }
+
     /// Splits a client's requests into those that the leader gets at once, and those that must
     /// wait. `requests` must contain only reads, or only commands.
     pub fn split<'a, 'b>(
         &mut self,
-        src: Id,
+        sender: Sender<'_>,
         requests: &'a [CommandRef<'b>],
         view: View<'_>,
     ) -> (&'a [CommandRef<'b>], &'a [CommandRef<'b>]) {
         let first = requests.first().map(|request| request.id).unwrap_or_default();
         let is_read = first.is_read();
         let lane = self.lane_mut(is_read);
-        if !lane.may_bypass_queue(src, first) {
+        if !lane.may_bypass_queue(sender.id, first) {
             return (&[], requests);
         }
         let passed = lane.passed;
+        if sender.timeout.is_some_and(|timeout| self.is_too_busy_for(is_read, timeout, view)) {
+            return (&[], requests);
+        }
         let mut room = self.room(is_read, passed, view);
         let fitting = requests.iter().take_while(|request| room.take(request.payload)).count();
         self.lane_mut(is_read).passed += fitting;
@@ -380,9 +398,12 @@ impl Clients {
         view: View<'_>,
     ) -> bool {
         let waiting = &self.lane(id.is_read()).waiting;
-        // An empty queue takes any request. Otherwise too long a forecast could refuse every request, and with none
-        // served, no new measurement would correct the forecast.
-        if waiting.is_empty() || waiting.contains(src, id) {
+        // The queue is often empty under overload, because refused clients pause. Their requests come back with little
+        // time left.
+        if waiting.is_empty() {
+            return !self.is_too_busy_for(id.is_read(), timeout, view);
+        }
+        if waiting.contains(src, id) {
             return true;
         }
         let max_queue_time = view.limit(MAX_QUEUE_TIME).max(forecast.in_flight);
@@ -399,15 +420,16 @@ impl Clients {
             }
             let mut room = self.room(is_read, passed, view);
             let forecast = self.forecast(is_read, Amount::default(), view);
+            let is_busy = self.is_busy(is_read, view);
             let waiting = &mut self.lane_mut(is_read).waiting;
             while room.is_left()
                 && let Some((src, (request, quota), deadline)) = waiting.pop(view.now)
             {
                 // The queue may have been slower than predicted. Refuse a request whose answer would now come too late,
-                // if another request can take its place.
+                // if the state machine has other work.
                 let time_left = deadline.at.saturating_duration_since(view.now);
                 let is_late = deadline.is_stated && !forecast.is_within(time_left);
-                if is_late && view.is_primary() && !waiting.is_empty() {
+                if is_late && view.is_primary() && (is_busy || !waiting.is_empty()) {
                     refuse(src, request.id, forecast, out);
                     continue;
                 }

@@ -58,6 +58,11 @@ impl ServiceRate {
         self.time_per_request.get().saturating_mul(u32::try_from(requests).unwrap_or(u32::MAX))
     }
 
+    /// Returns true if so many requests in flight leave the state machine no pause before further ones can arrive.
+    pub(super) fn is_busy_with(&self, requests: usize) -> bool {
+        requests >= MIN_REQUESTS && self.time_for(requests) >= BASE_WORK
+    }
+
     /// Forgets an old estimate. A high limit stays, so that a burst after a pause takes no further round trips.
     pub(super) fn expire(&mut self, now: Instant) {
         if self.served_at.is_some_and(|at| now >= at + MAX_AGE) {
