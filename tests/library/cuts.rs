@@ -102,6 +102,16 @@ fn an_acceptor_that_has_not_heard_the_primary_since_its_start_counts_as_silent()
     assert!(matches!(noticed.silent[..], [(AcceptorId(2), _)]), "{noticed:?}");
 }
 
+/// Otherwise, the simulator would count the majority as cut off, and forbid the removal of the deposed primary.
+#[test]
+fn the_checkers_follow_the_later_of_two_primaries() {
+    let mut cluster = Script::new(members(3));
+    cluster.elect(0);
+    cluster.pause(0);
+    cluster.until(|cluster| cluster.leaders().filter(|leader| leader.is_current()).count() == 2);
+    assert!(matches!(cluster.current_primary(), Some(1 | 2)));
+}
+
 /// The last proposals of the primary lose. The checkers see the backups meanwhile, and the votes at the end.
 #[test]
 fn a_deposed_primary_spoils_no_backup_and_keeps_no_vote_that_has_lost() {

@@ -285,12 +285,19 @@ impl Cluster {
         self.listed().filter_map(Member::leader)
     }
 
-    /// Returns a listed member whose leader is primary, and knows all that was chosen before its election.
+    /// Returns the listed member with the latest primary, if that knows all that was chosen before its election.
+    ///
+    /// A deposed primary that is cut off or paused still takes itself for the primary.
     pub fn current_primary(&self) -> Option<usize> {
-        self.members.iter().position(|member| {
-            member.standing == Standing::Listed
-                && member.leader().is_some_and(leader::State::is_current)
-        })
+        let (number, latest) = self
+            .members
+            .iter()
+            .enumerate()
+            .filter(|(_, member)| member.standing == Standing::Listed)
+            .filter_map(|(number, member)| Some((number, member.leader()?)))
+            .filter(|(_, state)| matches!(state.stance(), leader::Stance::Primary(_)))
+            .max_by_key(|(_, state)| (state.epoch().number, state.stance().ballot()))?;
+        latest.is_current().then_some(number)
     }
 
     pub fn all_are_admitted(&self) -> bool {
