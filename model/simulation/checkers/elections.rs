@@ -8,7 +8,7 @@ use crate::model::simulation::cluster::links::Noise;
 use crate::model::simulation::cluster::settings::SLOW_SYNC;
 use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::failure::{Failure, fail};
-use crate::paxos::Ballot;
+use crate::paxos::{Ballot, Message};
 
 /// The maximum number of campaigns after the last fault. Several leaders may campaign at the same time, and that may
 /// happen a few times in a row.
@@ -39,6 +39,7 @@ impl ElectionChecker {
         let Some(ballot) = leader.stance().ballot() else { return Ok(()) };
         if let Some(began) = self.undisturbed_campaign
             && ballot.leader != self.highest.leader
+            && !is_asked_to_take_over(turn)
         {
             self.check_challenge(cluster, ballot, cluster.now() - began)?;
         }
@@ -93,7 +94,13 @@ impl ElectionChecker {
     }
 }
 
-/// Returns true if every leader hears of a campaign at once, and none is asked to take over.
+/// A new primary hands over at once if its log is too long, and its last snapshot has failed. That fault may be over.
+fn is_asked_to_take_over(turn: &Turn) -> bool {
+    let mut heard = turn.traffic.heard.iter();
+    heard.any(|(_, message)| matches!(message.parts().1, Message::Handover { .. }))
+}
+
+/// Returns true if every leader hears of a campaign at once, and no administrator changes the members.
 fn is_undisturbed(cluster: &Cluster) -> bool {
     cluster.links.noise == Noise::default()
         && cluster.links.faulty().next().is_none()
