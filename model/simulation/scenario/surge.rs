@@ -52,9 +52,11 @@ pub(super) fn draw(random: &mut Rng, cluster: &mut Settings, load: &mut Load) {
     load.probe_pause = Some(Pace::PROBE.pause);
 }
 
-/// Takes out all that is meant to make requests fail or repeat, so that only the load can.
+/// Takes out all that is meant to make requests fail or messages repeat, so that only the load can.
 pub(super) fn isolate(cluster: &mut Settings, load: &mut Load) {
-    let wastes = |site: &Site| matches!(site, Site::EarlyAbandonment | Site::HastyRetries);
+    let wastes = |site: &Site| {
+        matches!(site, Site::EarlyAbandonment | Site::HastyRetries | Site::FewProposals)
+    };
     cluster.buggify = Buggify::of(cluster.buggify.sites().filter(|site| !wastes(site)));
     cluster.store_limit = None;
     // This machine refuses each read.
