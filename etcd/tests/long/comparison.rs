@@ -1,19 +1,15 @@
-//! Compares three members of synod-etcd with three of etcd, under the same loads from the same client.
-//!
-//! Both start with the same options, on one disk, with TLS to clients and between members. Each load of each round gets
-//! new clusters, and the two take turns. The test prints a table, and asserts only that the work is done.
+//! Measures the rates and latencies of etcd and synod-etcd. It prints a table, and asserts only that the work is done.
 
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::common::cluster::{Cluster, PROGRAM};
+use crate::common::cluster::Cluster;
 use crate::kubernetes_load::KubernetesLoad;
 use crate::setting;
-use crate::timing::{Puts, median};
+use crate::side_by_side::{Figures, MEMBERS, Table, of_synod_etcd};
+use crate::timing::Puts;
 
-const MEMBERS: usize = 3;
-const OPTIONS: &[&str] = &["--quota-backend-bytes=8000000000"];
 /// Puts are sent for this time before they are measured, so that windows and buffers have grown.
 const WARM_UP: Duration = Duration::from_millis(500);
 
@@ -38,9 +34,6 @@ const LOADS: [(&str, Load); 5] = [
     ("one client, 64 bytes", Load::Latency(Puts { clients: 1, connections: 1, ..SMALL })),
     ("like Kubernetes", Load::Kubernetes),
 ];
-
-/// What a round has measured, with the name of each number.
-type Figures = Vec<(&'static str, f64)>;
 
 /// Measures the rate of a load, and what it costs the members.
 struct Meter<'c> {
@@ -67,8 +60,7 @@ impl<'c> Meter<'c> {
 }
 
 impl Load {
-    async fn measure(self, cluster: &mut Cluster, length: Duration) -> Figures {
-        cluster.start_all().await;
+    async fn measure(self, cluster: &Cluster, length: Duration) -> Figures {
         let (Load::Rate(puts) | Load::Latency(puts)) = self else {
             let load = KubernetesLoad::prepare(cluster).await;
             let meter = Meter::start(cluster);
@@ -89,62 +81,12 @@ impl Load {
     }
 }
 
-/// Returns the median of the rounds, with the lowest and the highest.
-fn with_spread(rounds: impl Iterator<Item = f64>) -> String {
-    let rounds: Vec<f64> = rounds.collect();
-    let lowest = rounds.iter().copied().fold(f64::INFINITY, f64::min);
-    let highest = rounds.iter().copied().fold(0.0, f64::max);
-    let median = median(rounds);
-    let decimals = match median {
-        ..10.0 => 2,
-        ..100.0 => 1,
-        _ => 0,
-    };
-    format!("{median:.decimals$} ({lowest:.decimals$} to {highest:.decimals$})")
-}
-
-fn empty() -> Cluster {
-    Cluster::empty(MEMBERS, OPTIONS).with_tls()
-}
-
-/// `SYNOD_PROGRAM` takes the place of the synod-etcd that cargo has built for the test.
-fn of_synod_etcd() -> Cluster {
-    let program = std::env::var("SYNOD_PROGRAM").unwrap_or_else(|_| PROGRAM.to_owned());
-    empty().for_peers().with_program(&program)
-}
-
-/// `SYNOD_LOAD` picks the loads whose names contain it. `SYNOD_BASELINE` is another build of synod-etcd, which takes the
-/// place of etcd.
 #[tokio::test]
 async fn loads_beside_etcd() {
-    let wanted = std::env::var("SYNOD_LOAD").unwrap_or_default();
     let length = Duration::from_secs(setting("SYNOD_SECONDS", 3));
-    let baseline = std::env::var("SYNOD_BASELINE").ok();
-    let peer = || match &baseline {
-        Some(program) => empty().for_peers().with_program(program),
-        None => empty().for_etcd(),
-    };
-    let heading = if baseline.is_some() { "baseline" } else { "etcd" };
-    println!(
-        "\n| load | figure | {heading} | synod-etcd | ratio |\n| --- | --- | ---: | ---: | ---: |"
-    );
-    for (name, load) in LOADS.iter().filter(|(name, _)| name.contains(&wanted)) {
-        let mut rounds = Vec::new();
-        for _ in 0..setting("SYNOD_ROUNDS", 7) {
-            let theirs = load.measure(&mut peer(), length).await;
-            let ours = load.measure(&mut of_synod_etcd(), length).await;
-            rounds.push((theirs, ours));
-        }
-        for (row, (figure, _)) in rounds[0].0.iter().enumerate() {
-            let pairs = || rounds.iter().map(|(theirs, ours)| (theirs[row].1, ours[row].1));
-            println!(
-                "| {} | {figure} | {} | {} | {} |",
-                if row == 0 { name } else { "" },
-                with_spread(pairs().map(|(theirs, _)| theirs)),
-                with_spread(pairs().map(|(_, ours)| ours)),
-                with_spread(pairs().map(|(theirs, ours)| ours / theirs)),
-            );
-        }
+    let table = Table::begin(7);
+    for (name, load) in LOADS {
+        table.compare(name, async |cluster| load.measure(cluster, length).await).await;
     }
 }
 
@@ -154,7 +96,8 @@ async fn loads_beside_etcd() {
 async fn training() {
     for (_, load) in LOADS {
         let mut cluster = of_synod_etcd();
-        load.measure(&mut cluster, Duration::from_secs(5)).await;
+        cluster.start_all().await;
+        load.measure(&cluster, Duration::from_secs(5)).await;
         for member in 0..MEMBERS {
             cluster.signal(member, Signal::TERM);
             assert_eq!(cluster.exit_code(member).await, Some(0));

@@ -9,6 +9,7 @@ mod kubernetes_load;
 mod load;
 mod round_trip;
 mod scaling;
+mod side_by_side;
 mod speed;
 mod surplus;
 mod timing;

@@ -8,120 +8,121 @@ use tokio::task::JoinSet;
 
 use crate::common::cluster::*;
 use crate::common::*;
+use crate::side_by_side::{Figures, MEMBERS, Table};
 use crate::timing::{Puts, Times};
 
-const NAMES: [&str; 2] = ["etcd", "synod-etcd"];
-
-async fn start(name: &str, options: &[&str]) -> Cluster {
-    if name == "etcd" {
-        return Cluster::of_etcd(3, options).await;
-    }
-    let mut cluster = Cluster::empty(3, options);
-    cluster.init(&[]);
-    cluster.set("# store = 1000000000", "store = 8000000000");
-    cluster.start_all().await;
-    cluster
-}
+const WATCHERS: usize = 1000;
+const WATCHERS_OF_A_CONNECTION: usize = 100;
 
 #[tokio::test]
-async fn a_thousand_watchers_beside_etcd() {
-    for name in NAMES {
-        let cluster = start(name, &[]).await;
-        let primary = cluster.primary().await;
-        let (writer, follower) = (cluster.client(primary).await, (primary + 1) % 3);
-        for is_shared in [false, true] {
-            let (key, mut streams) =
-                (|n: usize| format!("key{}", if is_shared { 0 } else { n }), Vec::new());
-            for hundred in 0..10 {
-                let etcd = cluster.client(follower).await;
-                for n in hundred * 100..(hundred + 1) * 100 {
-                    streams.push(
-                        etcd.watch(WatchCreateRequest { key: bytes(&key(n)), ..default() })
-                            .await
-                            .unwrap(),
-                    );
-                }
-            }
-            let mut times = Vec::new();
-            for n in 0..if is_shared { 100 } else { 1000 } {
-                let began = Instant::now();
-                writer.put(put(&key(n), [7; 64])).await.unwrap();
-                for stream in &mut streams[if is_shared { 0..1000 } else { n..n + 1 }] {
-                    assert_eq!(next(stream).await.events.len(), 1);
-                }
-                times.push(began.elapsed());
-            }
-            let what = if is_shared { "one key, until the last has it" } else { "a key each" };
-            println!(
-                "{name}, 1,000 watchers, {what}: {}; {} MB",
-                Times::of(times),
-                cluster.memory(follower, "VmRSS")
-            );
-        }
-    }
+async fn large_jobs_beside_etcd() {
+    let table = Table::begin(3);
+    table
+        .compare("1,000 watchers, a key each", async |cluster| watch(cluster, WATCHERS).await)
+        .await;
+    table.compare("1,000 watchers of one key", async |cluster| watch(cluster, 1).await).await;
+    table.compare("a million keys", read_and_delete_a_million_keys).await;
+    table.compare("400 MB in values of 10 KB", replace_values).await;
 }
 
-#[tokio::test]
-async fn a_million_keys_beside_etcd() {
-    for name in NAMES {
-        let cluster = start(name, &[]).await;
-        let etcd = cluster.client(cluster.primary().await).await;
-        for first in (0..1_000_000).step_by(125) {
-            let success =
-                (first..first + 125).map(|n| put(&format!("key{n:08}"), [7; 64]).into()).collect();
-            etcd.txn(TxnRequest { success, ..default() }).await.unwrap();
+/// Spreads the watchers of a follower evenly over so many keys, and writes these in turn.
+async fn watch(cluster: &Cluster, keys: usize) -> Figures {
+    let primary = cluster.primary().await;
+    let follower = (primary + 1) % MEMBERS;
+    let key = |n: usize| format!("key{}", n % keys);
+    let mut streams = Vec::new();
+    for first in (0..WATCHERS).step_by(WATCHERS_OF_A_CONNECTION) {
+        let etcd = cluster.client(follower).await;
+        for n in first..first + WATCHERS_OF_A_CONNECTION {
+            let request = WatchCreateRequest { key: bytes(&key(n)), ..default() };
+            streams.push(etcd.watch(request).await.unwrap());
         }
-        let (memory, began) = (cluster.memory(0, "VmRSS"), Instant::now());
-        assert_eq!(etcd.range(get_all()).await.unwrap().kvs.len(), 1_000_000);
-        let read = began.elapsed();
-        let deleted = etcd.delete(delete_all()).await.map(|it| it.deleted);
-        let (took, term) = (began.elapsed() - read, etcd.status().await.unwrap().raft_term);
-        println!(
-            "{name}, a million keys: {memory} MB; read in {read:.1?}; {deleted:?} deleted in {took:.1?}; term {term}"
-        );
     }
+
+    let writer = cluster.client(primary).await;
+    let mut times = Vec::new();
+    for n in 0..keys.max(100) {
+        let began = Instant::now();
+        writer.put(put(&key(n), [7; 64])).await.unwrap();
+        for stream in streams.iter_mut().skip(n % keys).step_by(keys) {
+            assert_eq!(next(stream).await.events.len(), 1);
+        }
+        times.push(began.elapsed());
+    }
+    vec![
+        ("from a put to its last event, in ms", Times::of(times).at(0.5)),
+        ("memory of their member, in MB", cluster.memory(follower, "VmRSS") as f64),
+    ]
 }
 
-#[tokio::test]
-async fn a_gigabyte_with_compaction_beside_etcd() {
-    const KEYS: usize = 100_000;
-    for name in NAMES {
-        let cluster = start(name, &["--quota-backend-bytes", "8000000000"]).await;
-        let (primary, began, mut loaders) =
-            (cluster.primary().await, Instant::now(), JoinSet::new());
-        for first in 0..32 {
-            let etcd = cluster.client(primary).await;
-            loaders.spawn(async move {
-                for n in (first..KEYS).step_by(32) {
-                    etcd.put(put(&format!("key{n:08}"), [7; 10_000])).await.unwrap();
-                }
-            });
-        }
-        loaders.join_all().await;
-        let (loaded, etcd) = (began.elapsed(), cluster.client(primary).await);
-        let compact = async {
-            let mut pace = tokio::time::interval(Duration::from_secs(5));
-            loop {
-                pace.tick().await;
-                let revision = revision(&etcd.status().await.unwrap().header);
-                etcd.compact(CompactionRequest { revision, physical: false }).await.unwrap();
-            }
-        };
-        let puts = Puts { clients: 8, connections: 1, keys: KEYS, bytes: 10_000 };
-        let connections = puts.connect(&cluster, primary).await;
-        let times = tokio::select! {
-            times = puts.send(&connections, Duration::from_secs(60)) => times,
-            () = compact => unreachable!(),
-        };
-        assert_eq!(
-            etcd.range(RangeRequest { count_only: true, ..get_all() }).await.unwrap().count,
-            KEYS as i64
-        );
-        let [most, own] = ["VmHWM", "RssAnon"].map(|field| cluster.memory(primary, field));
-        let term = etcd.status().await.unwrap().raft_term;
-        println!(
-            "{name}, 1 GB loaded in {loaded:.0?}; then {} puts/s, {times}; at most {most} MB, {own} MB without files; term {term}",
-            times.count() / 60
-        );
+async fn read_and_delete_a_million_keys(cluster: &Cluster) -> Figures {
+    const KEYS: usize = 1_000_000;
+    const PUTS_OF_A_TRANSACTION: usize = 125;
+    let primary = cluster.primary().await;
+    let etcd = cluster.client(primary).await;
+    for first in (0..KEYS).step_by(PUTS_OF_A_TRANSACTION) {
+        let keys = first..first + PUTS_OF_A_TRANSACTION;
+        let success = keys.map(|n| put(&format!("key{n:08}"), [7; 64]).into()).collect();
+        etcd.txn(TxnRequest { success, ..default() }).await.unwrap();
     }
+    let memory = cluster.memory(primary, "VmRSS");
+
+    let began = Instant::now();
+    assert_eq!(etcd.range(get_all()).await.unwrap().kvs.len(), KEYS);
+    let reading = began.elapsed();
+
+    let began = Instant::now();
+    // At etcd, the call may time out while the deletion goes on.
+    let _ = etcd.delete(delete_all()).await;
+    let count = RangeRequest { count_only: true, ..get_all() };
+    let left = eventually("a read", async || etcd.range(count.clone()).await.ok()).await;
+    assert_eq!(left.count, 0);
+    vec![
+        ("memory of the primary, in MB", memory as f64),
+        ("reading all, in s", reading.as_secs_f64()),
+        ("deleting all, until a read finds none, in s", began.elapsed().as_secs_f64()),
+    ]
+}
+
+/// Fills the store, and then replaces its values while it is compacted every two seconds.
+///
+/// The three members share the memory of the machine, which needs about 20 GB to allow such a store.
+async fn replace_values(cluster: &Cluster) -> Figures {
+    const PUTS: Puts = Puts { clients: 8, connections: 1, keys: 40_000, bytes: 10_000 };
+    const LOADERS: usize = 32;
+    const LENGTH: Duration = Duration::from_secs(20);
+    let primary = cluster.primary().await;
+    let mut loaders = JoinSet::new();
+    for first in 0..LOADERS {
+        let etcd = cluster.client(primary).await;
+        loaders.spawn(async move {
+            for n in (first..PUTS.keys).step_by(LOADERS) {
+                etcd.put(put(&format!("key{n:08}"), [7; PUTS.bytes])).await.unwrap();
+            }
+        });
+    }
+    loaders.join_all().await;
+
+    let etcd = cluster.client(primary).await;
+    let compact = async {
+        let mut pace = tokio::time::interval(Duration::from_secs(2));
+        loop {
+            pace.tick().await;
+            let revision = revision(&etcd.status().await.unwrap().header);
+            etcd.compact(CompactionRequest { revision, physical: false }).await.unwrap();
+        }
+    };
+    let connections = PUTS.connect(cluster, primary).await;
+    let times = tokio::select! {
+        times = PUTS.send(&connections, LENGTH) => times,
+        () = compact => unreachable!(),
+    };
+    let count = RangeRequest { count_only: true, ..get_all() };
+    assert_eq!(etcd.range(count).await.unwrap().count, PUTS.keys as i64);
+    vec![
+        ("puts a second", times.count() as f64 / LENGTH.as_secs_f64()),
+        ("99th percentile in ms", times.at(0.99)),
+        ("peak memory of the primary, in MB", cluster.memory(primary, "VmHWM") as f64),
+        ("its memory at the end, without mapped files", cluster.memory(primary, "RssAnon") as f64),
+    ]
 }

@@ -1,6 +1,5 @@
 //! What the benchmarks share: a load of puts, and the times that it takes.
 
-use std::fmt;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -40,13 +39,6 @@ impl Times {
 
     pub fn at(&self, share: f64) -> f64 {
         quantile(&self.0, share)
-    }
-}
-
-impl fmt::Display for Times {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [median, most, longest] = [0.5, 0.99, 1.0].map(|share| self.at(share));
-        write!(f, "median {median:.2} ms, 99 % {most:.1} ms, longest {longest:.0} ms")
     }
 }
 
