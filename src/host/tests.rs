@@ -202,10 +202,9 @@ fn clients_wait_for_room_only_as_long_as_they_repeat_their_requests() {
     assert!(released.iter().map(|(_, (it, _))| it).eq(&commands[4999..]));
 }
 
-#[test]
-fn a_busy_primary_with_an_empty_queue_refuses_a_request_that_would_be_late() {
+/// Returns an idle primary that has measured commands of 20 ms, and a round trip of 200 ms. It has room for eight.
+fn slow_primary() -> (Bench, Clients) {
     let (mut bench, mut clients) = (Bench::primary(Sum::<1>::default()), Clients::default());
-    // With commands of 20 ms, and a round trip of 200 ms, the primary has room for eight.
     for round in 1..5 {
         clients.begin_turn(bench.core.view());
         for number in round * 10..(round + 1) * 10 {
@@ -217,6 +216,12 @@ fn a_busy_primary_with_an_empty_queue_refuses_a_request_that_would_be_late() {
         clients.pace(bench.core.view(), &mut Outbox::default());
         clients.end_turn(bench.core.view(), &Outbox::default());
     }
+    (bench, clients)
+}
+
+#[test]
+fn a_busy_primary_with_an_empty_queue_refuses_a_request_that_would_be_late() {
+    let (mut bench, mut clients) = slow_primary();
     let mut is_taken = |bench: &Bench, millis| {
         let view = bench.core.view();
         let timeout = Some(Duration::from_millis(millis));
@@ -236,6 +241,26 @@ fn a_busy_primary_with_an_empty_queue_refuses_a_request_that_would_be_late() {
     }
     assert!(!is_taken(&bench, 100));
     assert!(is_taken(&bench, 1000));
+}
+
+#[test]
+fn a_busy_primary_refuses_the_last_queued_request_if_it_has_become_late() {
+    let released_and_refused = |in_flight: u128, waited: u64| {
+        let (mut bench, mut clients) = slow_primary();
+        for number in 1..=in_flight {
+            bench.step(Input::Requests(client(), &[command(number).view()]));
+        }
+        let sender = Sender { id: client(), quota: None, timeout: Some(Duration::from_secs(1)) };
+        let mut out = Outbox::default();
+        clients.keep(sender, &[command(0).view()], bench.core.view(), &mut out);
+        assert_eq!(out.tally.refused, 0, "the request is queued");
+        bench.pass(waited);
+        clients.begin_turn(bench.core.view());
+        (clients.release(bench.core.view(), &mut out).len(), out.tally.refused)
+    };
+    assert_eq!(released_and_refused(3, 100), (1, 0));
+    assert_eq!(released_and_refused(3, 900), (0, 1));
+    assert_eq!(released_and_refused(0, 900), (1, 0), "an idle primary loses nothing by trying");
 }
 
 #[test]
