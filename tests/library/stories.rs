@@ -618,6 +618,30 @@ fn a_primary_whose_snapshot_hangs_hands_over_to_a_follower_that_is_up() {
     assert!((MAX_WAIT..MAX_WAIT + SECOND).contains(&took), "{took:?}");
 }
 
+/// The checker of elections must not take the second campaign for a needless one.
+#[test]
+fn a_new_primary_whose_snapshot_has_failed_hands_over_at_once() {
+    let buggify = Buggify::of([Site::LogSlack]);
+    let mut settings = Settings { buggify, store_limit: Some(1000), ..members(3) };
+    settings.limits.snapshot = 1000;
+    // On a faster network, the two campaigns would be so close that they count as simultaneous.
+    settings.network.delay = 10 * MILLI;
+    let mut cluster = Script::new(settings);
+    cluster.elect(0);
+    cluster.members[1].roles[0].disk.refuse_snapshots(true);
+    while cluster.leader(1).learner().bytes() <= 2 * 1000 + 4096 {
+        put_bytes(&mut cluster, 300);
+    }
+    cluster.members[1].roles[0].disk.refuse_snapshots(false);
+
+    let before = cluster.elections().len();
+    cluster.begin_change(Plan::HandOver(1));
+    cluster.until(|cluster| cluster.elections().len() == before + 2);
+    let [(first, _), (second, _)] = cluster.elections()[before..] else { unreachable!() };
+    let timeout = cluster.config.timing.election.as_ref().unwrap().start;
+    assert!(second - first < timeout, "{:?}", second - first);
+}
+
 #[test]
 fn no_election_follows_if_no_leader_can_save_a_snapshot() {
     let mut cluster = with_little_memory();
