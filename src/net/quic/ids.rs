@@ -16,6 +16,8 @@ const MARK: u8 = 0x80;
 /// A connection id has this many random bytes, and then a tag.
 const RANDOM_BYTES: usize = 5;
 const ID_BYTES: usize = 8;
+/// This byte of a connection id is byte 4 of a packet with a short header.
+const MARKED_BYTE: usize = 3;
 
 /// Returns true if a datagram looks like a packet of our QUIC. No plain datagram does.
 pub fn is_packet(datagram: &[u8]) -> bool {
@@ -42,6 +44,11 @@ pub(super) fn is_retry(packet: &[u8]) -> bool {
     packet
         .first()
         .is_some_and(|first| first & (LONG_HEADER | PACKET_TYPE) == LONG_HEADER | PACKET_TYPE)
+}
+
+/// Returns true if the receiver has chosen this id, and false if it is the first id of a dial.
+pub(super) fn is_marked(id: &ConnectionId) -> bool {
+    id.get(MARKED_BYTE).is_some_and(|byte| byte & MARK != 0)
 }
 
 /// Marks a stateless reset as a packet. It has random bytes in the place of a connection id.
@@ -90,13 +97,17 @@ impl ConnectionIds {
         }
     }
 
-    /// Draws the first id of a dial. Its tag is wrong, or a socket that dials itself would take the dial for a late packet.
+    /// Draws the first id of a dial. It lacks the mark, or the peer would take the dial for a late packet.
     pub(super) fn generate_first(&mut self) -> ConnectionId {
-        let mut id = self.generate_cid();
-        if let Some(last) = id.last_mut() {
-            *last = !*last;
-        }
-        id
+        let mut random = self.draw();
+        random[MARKED_BYTE] &= !MARK;
+        self.with_tag(random)
+    }
+
+    fn draw(&mut self) -> [u8; RANDOM_BYTES] {
+        let mut random = [0; RANDOM_BYTES];
+        self.random.fill(&mut random);
+        random
     }
 
     fn with_tag(&self, random: [u8; RANDOM_BYTES]) -> ConnectionId {
@@ -110,9 +121,8 @@ impl ConnectionIds {
 
 impl ConnectionIdGenerator for ConnectionIds {
     fn generate_cid(&mut self) -> ConnectionId {
-        let mut random = [0; RANDOM_BYTES];
-        self.random.fill(&mut random);
-        random[3] |= MARK;
+        let mut random = self.draw();
+        random[MARKED_BYTE] |= MARK;
         self.with_tag(random)
     }
 

@@ -3,16 +3,14 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use quinn_proto::{
-    ConnectionError, ConnectionHandle, ConnectionIdGenerator, DatagramEvent, Incoming, Transmit,
-};
+use quinn_proto::{ConnectionError, ConnectionHandle, DatagramEvent, Incoming, Transmit};
 
 use super::Connections;
 use crate::net::quic::acknowledgements::Acknowledge;
 use crate::net::quic::config::{MAX_PACKET, MIN_PACKET};
 use crate::net::quic::connection::{Connection, HANDSHAKE_TIMEOUT, Phase, QUEUED_INTERVAL};
 use crate::net::quic::handshakes::{self, Source};
-use crate::net::quic::ids::{is_initial, is_retry, mark_if_reset};
+use crate::net::quic::ids::{is_initial, is_marked, is_retry, mark_if_reset};
 use crate::net::quic::{Event, Output};
 use crate::wire::datagram::Datagram;
 
@@ -77,8 +75,8 @@ impl Connections {
     }
 
     fn on_incoming(&mut self, incoming: Incoming, now: Instant, output: &mut dyn Output) {
-        // Only we choose such ids. So this is a late packet of a connection that is gone, and no new one.
-        if self.first_ids.validate(incoming.orig_dst_cid()).is_ok() {
+        // This is a late packet of a connection that is gone. The id's tag would not show that after a change of keys.
+        if is_marked(incoming.orig_dst_cid()) {
             return self.endpoint.ignore(incoming);
         }
         let from = incoming.remote_address();

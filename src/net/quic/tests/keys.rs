@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::net::quic::ids::is_initial;
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::wire::keys::Quota;
 
@@ -103,6 +104,25 @@ fn a_rotation_loses_no_frame() {
         assert_eq!(network.frames(member).len(), 20);
     }
     assert_eq!(network.count(client, Event::Connected), 2);
+}
+
+/// Such a packet is unreadable, and one in four looks like a first packet by chance. No seed would repeat its run.
+#[test]
+fn a_late_packet_of_a_handshake_begins_none_at_a_member_that_has_restarted_with_a_new_key() {
+    let mut network = Network::new();
+    for _ in 0..40 {
+        let (member, client) = (network.member(1), network.client(2));
+        network.sent.clear();
+        network.time_to_reach(client, member);
+        let mut initials =
+            network.sent.iter().filter(|it| it.to == member && is_initial(&it.bytes));
+        let late = initials.nth(1).expect("the client acknowledges the member's answer").clone();
+
+        let new_keys = keys(&[key(3, Access::Member), member_key(), writer_key()]);
+        network.open(member, Some("n1/leader".to_owned()), new_keys);
+        network.deliver(&late);
+        assert_eq!(network.sockets[&member].connections.deadline(), None);
+    }
 }
 
 #[test]
