@@ -562,6 +562,27 @@ fn a_fetch_gives_way_soon_unless_it_has_got_much_or_its_link_may_be_slow() {
     );
 }
 
+/// The sender is cut off, and a piece that it has sent before comes late.
+#[test]
+fn a_late_piece_keeps_no_fetch_from_giving_way_if_its_link_has_been_quick() {
+    let is_stuck_a_second_later = |round_trip: u64| {
+        let mut now = Instant::now();
+        let mut fetch = fetch_of(100, now);
+        for (piece, gap) in [(0, round_trip), (1, 1200)] {
+            fetch.next_question(now);
+            now += Duration::from_millis(gap);
+            fetch.add(piece * PIECE, &[0; PIECE as usize], now).unwrap();
+        }
+        for _ in 0..10 {
+            now += Duration::from_millis(100);
+            fetch.next_question(now);
+        }
+        fetch.is_stuck(now)
+    };
+    assert!(is_stuck_a_second_later(30));
+    assert!(!is_stuck_a_second_later(300), "this link may be slow");
+}
+
 /// Each sender has another file, and offers it all the time. The link loses two of three pieces.
 #[test]
 fn two_senders_on_a_lossy_link_do_not_take_turns_for_ever() {

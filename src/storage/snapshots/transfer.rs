@@ -36,6 +36,9 @@ const WAIT_AFTER_OFFER: Duration = Duration::from_millis(400);
 /// The shortest time without a piece after which a fetch gives way to another offer.
 const MIN_PATIENCE: Duration = Duration::from_millis(700);
 
+/// The rate of a link explains a gap between pieces of up to this many round trips.
+const MAX_GAP_IN_ROUND_TRIPS: u32 = 8;
+
 /// So many bytes are soon fetched again.
 const CHEAP_BYTES: u64 = 1 << 20;
 
@@ -119,6 +122,12 @@ impl RoundTrip {
     /// lost, and the next one would never ask for more pieces.
     fn first_wait(&self) -> Duration {
         (2 * self.shortest.unwrap_or_default()).clamp(FIRST_WAIT, WAIT_AFTER_OFFER)
+    }
+
+    /// Returns as much of a gap between pieces as a slow link explains. On a quick link, a long gap only shows that a
+    /// piece was lost or late, and its sender may be gone since.
+    fn plausible(&self, gap: Duration) -> Duration {
+        self.shortest.map_or(gap, |shortest| gap.min(MAX_GAP_IN_ROUND_TRIPS * shortest))
     }
 }
 
@@ -250,7 +259,7 @@ impl Fetch {
     fn patience(&self, now: Instant) -> Duration {
         let for_piece = match self.longest_gap {
             _ if self.at >= CHEAP_BYTES => LONGEST_WAIT,
-            Some(gap) => (2 * gap).clamp(MIN_PATIENCE, LONGEST_WAIT),
+            Some(gap) => (2 * self.round_trip.plausible(gap)).clamp(MIN_PATIENCE, LONGEST_WAIT),
             // On a very slow link, each fetch would otherwise give way to the next before its first piece.
             None if self.is_second_try => LONGEST_WAIT,
             None => MIN_PATIENCE,
