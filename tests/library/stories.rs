@@ -554,24 +554,30 @@ fn a_change_of_members_waits_for_a_snapshot_that_is_tried_again() {
     assert!(cluster.now() - healed_at > RETRY_AFTER - SECOND);
 }
 
+/// Returns the settings of members that have room for a short log.
+fn members_with_little_memory(count: usize) -> Settings {
+    let buggify = Buggify::of([Site::LogSlack]);
+    let mut settings = Settings { buggify, store_limit: Some(1000), ..members(count) };
+    settings.limits.snapshot = 1000;
+    settings
+}
+
 /// Starts three members with room for a short log, beside a machine that is free. The first is primary.
 fn with_little_memory() -> Script {
-    let buggify = Buggify::of([Site::LogSlack]);
-    let mut settings = Settings { buggify, store_limit: Some(1000), ..members(4) };
+    let mut settings = members_with_little_memory(4);
     settings.machines[SPARE].is_spare = true;
-    settings.limits.snapshot = 1000;
     let mut cluster = Script::new(settings);
     cluster.elect(0);
     cluster
 }
 
-/// Writes until the primary's log has twice the store's limit and the slack. It must then wait for its snapshot.
-fn fill_log(cluster: &mut Script) {
-    let kept = cluster.leader(0).snapshots().kept_until();
-    while cluster.leader(0).learner().bytes() <= 2 * 1000 + 4096 {
+/// Writes until the member's log has twice the store's limit and the slack. It must then wait for its snapshot.
+fn fill_log(cluster: &mut Script, member: usize) {
+    let kept = cluster.leader(member).snapshots().kept_until();
+    while cluster.leader(member).learner().bytes() <= 2 * 1000 + 4096 {
         put_bytes(cluster, 300);
     }
-    assert_eq!(cluster.leader(0).snapshots().kept_until(), kept);
+    assert_eq!(cluster.leader(member).snapshots().kept_until(), kept);
 }
 
 #[test]
@@ -581,7 +587,7 @@ fn a_primary_that_cannot_save_a_snapshot_hands_over_to_a_follower_that_can() {
     for member in &cluster.members[..2] {
         member.roles[0].disk.refuse_snapshots(true);
     }
-    fill_log(&mut cluster);
+    fill_log(&mut cluster, 0);
     assert!(cluster.put() < SECOND / 2);
     assert_eq!((cluster.primary(), cluster.elections().len()), (2, elections + 1));
 }
@@ -595,7 +601,7 @@ fn a_primary_that_cannot_save_a_snapshot_hands_over_to_a_member_that_is_no_found
     for member in &cluster.members[..SPARE] {
         member.roles[0].disk.refuse_snapshots(true);
     }
-    fill_log(&mut cluster);
+    fill_log(&mut cluster, 0);
     assert!(cluster.until(|cluster| cluster.current_primary() == Some(SPARE)) < SECOND / 2);
 }
 
@@ -612,7 +618,7 @@ fn a_primary_whose_snapshot_hangs_hands_over_to_a_follower_that_is_up() {
         put_bytes(&mut cluster, 300);
     }
     let_syncs_take(&cluster, MILLI);
-    fill_log(&mut cluster);
+    fill_log(&mut cluster, 0);
     cluster.kill(1);
     let took = cluster.until(|cluster| cluster.current_primary() == Some(2));
     assert!((MAX_WAIT..MAX_WAIT + SECOND).contains(&took), "{took:?}");
@@ -621,17 +627,13 @@ fn a_primary_whose_snapshot_hangs_hands_over_to_a_follower_that_is_up() {
 /// The checker of elections must not take the second campaign for a needless one.
 #[test]
 fn a_new_primary_whose_snapshot_has_failed_hands_over_at_once() {
-    let buggify = Buggify::of([Site::LogSlack]);
-    let mut settings = Settings { buggify, store_limit: Some(1000), ..members(3) };
-    settings.limits.snapshot = 1000;
+    let mut settings = members_with_little_memory(3);
     // On a faster network, the two campaigns would be so close that they count as simultaneous.
     settings.network.delay = 10 * MILLI;
     let mut cluster = Script::new(settings);
     cluster.elect(0);
     cluster.members[1].roles[0].disk.refuse_snapshots(true);
-    while cluster.leader(1).learner().bytes() <= 2 * 1000 + 4096 {
-        put_bytes(&mut cluster, 300);
-    }
+    fill_log(&mut cluster, 1);
     cluster.members[1].roles[0].disk.refuse_snapshots(false);
 
     let before = cluster.elections().len();
@@ -649,7 +651,7 @@ fn no_election_follows_if_no_leader_can_save_a_snapshot() {
     for member in &cluster.members {
         member.roles[0].disk.refuse_snapshots(true);
     }
-    fill_log(&mut cluster);
+    fill_log(&mut cluster, 0);
     cluster.pass(MAX_WAIT + SECOND);
     assert_eq!(cluster.elections().len(), elections);
 }
