@@ -488,7 +488,11 @@ fn lost_pieces_are_soon_requested_again_while_their_sender_offers_the_file() {
 
 /// A fetch of this number of pieces into a file that takes all writes.
 fn fetch_of(pieces: u64, now: Instant) -> Fetch {
-    Fetch::new(Instance(9), pieces * PIECE, Box::new(FailsOnce(true)), Id::from(0), now)
+    fetch_from(Id::from(0), pieces, now)
+}
+
+fn fetch_from(sender: Id, pieces: u64, now: Instant) -> Fetch {
+    Fetch::new(Instance(9), pieces * PIECE, Box::new(FailsOnce(true)), sender, now)
 }
 
 #[test]
@@ -546,7 +550,7 @@ fn a_fetch_gives_way_soon_unless_it_has_got_much_or_its_link_may_be_slow() {
             let now = now + Duration::from_millis(millis);
             fetch.next_question(now);
             fetch.offered_by(Id::from(0), now);
-            fetch.is_stuck(now)
+            fetch.gives_way_to(Id::from(0), now)
         })
     };
     let first_try = || fetch_of(100, began);
@@ -554,33 +558,74 @@ fn a_fetch_gives_way_soon_unless_it_has_got_much_or_its_link_may_be_slow() {
     assert_eq!(patience(first_try(), 63, 1), Some(700));
     assert_eq!(patience(first_try(), 64, 1), Some(3000));
     assert_eq!(patience(first_try(), 1, 600), Some(1200));
-    assert_eq!(patience(first_try().second_try(), 0, 0), Some(3000));
-    assert_eq!(patience(first_try().second_try(), 1, 1), Some(700));
+    assert_eq!(patience(first_try().in_place_of(first_try()), 0, 0), Some(3000));
+    assert_eq!(patience(first_try().in_place_of(first_try()), 1, 1), Some(700));
     assert!(
-        !first_try().is_stuck(began + Duration::from_secs(9)),
+        !first_try().gives_way_to(Id::from(1), began + Duration::from_secs(9)),
         "a paused leader must ask first"
     );
 }
 
-/// The sender is cut off, and a piece that it has sent before comes late.
+/// A leader that lacks the log, and is offered a file of 100 pieces by one leader after the other.
+struct Taker {
+    machine: Machine,
+    snapshotter: Snapshotter,
+    /// The leader that was last asked for pieces.
+    sender: Option<Id>,
+}
+
+impl Taker {
+    fn new() -> Self {
+        let machine = machine();
+        Taker { snapshotter: Snapshotter::new(machine.shelf.clone()), machine, sender: None }
+    }
+
+    fn hear(&mut self, leader: usize, transfer: Transfer) {
+        self.snapshotter.hear(Id::from(leader), transfer, Instance(3)).unwrap();
+        if let Some((to, _)) = self.snapshotter.next_question(Instance(3)).unwrap() {
+            self.sender = Some(to);
+        }
+    }
+
+    /// Repeats the offer until it is taken, and returns how many milliseconds that has taken.
+    fn takes_offer(&mut self, leader: usize, until: u64) -> u64 {
+        let until = Instance(until);
+        for millis in (0..5000).step_by(10) {
+            self.hear(leader, Transfer::Offer { until, bytes: 100 * PIECE });
+            if self.snapshotter.fetch_mut().is_some_and(|fetch| fetch.until() == until) {
+                assert_eq!(self.sender, Some(Id::from(leader)));
+                return millis;
+            }
+            self.machine.clock.pass(Duration::from_millis(10));
+        }
+        panic!("the offer is never taken");
+    }
+}
+
+/// The sender has lost power, and the piece is the last that it has sent.
 #[test]
-fn a_late_piece_keeps_no_fetch_from_giving_way_if_its_link_has_been_quick() {
-    let is_stuck_a_second_later = |round_trip: u64| {
-        let mut now = Instant::now();
-        let mut fetch = fetch_of(100, now);
-        for (piece, gap) in [(0, round_trip), (1, 1200)] {
-            fetch.next_question(now);
-            now += Duration::from_millis(gap);
-            fetch.add(piece * PIECE, &[0; PIECE as usize], now).unwrap();
+fn a_late_piece_keeps_no_fetch_from_giving_way_to_another_leader() {
+    for is_by_quic in [false, true] {
+        let mut taker = Taker::new();
+        taker.takes_offer(0, 10);
+        if is_by_quic {
+            taker.snapshotter.fetch_mut().unwrap().on_quic();
         }
-        for _ in 0..10 {
-            now += Duration::from_millis(100);
-            fetch.next_question(now);
-        }
-        fetch.is_stuck(now)
-    };
-    assert!(is_stuck_a_second_later(30));
-    assert!(!is_stuck_a_second_later(300), "this link may be slow");
+        taker.machine.clock.pass(Duration::from_millis(1200));
+        let bytes = vec![0; PIECE as usize];
+        taker.hear(0, Transfer::Piece { until: Instance(10), at: 0, bytes });
+        assert_eq!(taker.takes_offer(1, 20), 700);
+    }
+}
+
+/// No piece arrives. The senders may have lost power, and their offers may be late. Or the link is very slow, and no fetch
+/// would get a piece if the senders took turns at that pace.
+#[test]
+fn a_fetch_gives_way_soon_to_each_other_leader_but_only_once() {
+    let mut taker = Taker::new();
+    let offers = [(0, 10), (0, 20), (1, 30), (2, 40), (0, 20), (1, 30), (2, 40)];
+    let waits = offers.map(|(leader, until)| taker.takes_offer(leader, until));
+    assert_eq!(waits, [0, 700, 700, 700, 3000, 3000, 3000]);
 }
 
 /// Each sender has another file, and offers it all the time. The link loses two of three pieces.
@@ -600,10 +645,11 @@ fn two_senders_on_a_lossy_link_do_not_take_turns_for_ever() {
                     fetch.add(at + piece * PIECE, &[0; PIECE as usize], now).unwrap();
                 }
             }
-            fetch.offered_by(Id::from(0), now);
-            if fetch.is_stuck(now) {
+            fetch.offered_by(fetch.from(), now);
+            let other = Id::from(1 - usize::from(fetch.from()));
+            if fetch.gives_way_to(other, now) {
                 turns += 1;
-                fetch = fetch_of(1000, now).second_try();
+                fetch = fetch_from(other, 1000, now).in_place_of(fetch);
             }
         }
     }

@@ -119,7 +119,7 @@ impl Snapshotter {
             (Transfer::Offer { until, bytes }, incoming) if until > known => {
                 match incoming {
                     // The leaders that had this snapshot may have deleted it.
-                    Some(Incoming::Fetch(fetch)) if fetch.is_stuck(now) => {
+                    Some(Incoming::Fetch(fetch)) if fetch.gives_way_to(from, now) => {
                         dir.remove(Form::Fetched, fetch.until());
                     }
                     // A later state saves the increments in between, and may not have what the machine refuses.
@@ -130,11 +130,14 @@ impl Snapshotter {
                     None if self.setbacks.rests_until > Some(now) => return Ok(Vec::new()),
                     None => {}
                 }
-                let is_second_try = matches!(self.incoming.take(), Some(Incoming::Fetch(_)));
+                let former = self.incoming.take();
                 self.setbacks.until = until;
                 let file = self.setbacks.on_write(dir.begin(until))?;
                 let fetch = Fetch::new(until, bytes, file, from, now).buggified(dir.buggify());
-                let fetch = if is_second_try { fetch.second_try() } else { fetch };
+                let fetch = match former {
+                    Some(Incoming::Fetch(former)) => fetch.in_place_of(former),
+                    _ => fetch,
+                };
                 self.incoming = Some(Incoming::Fetch(fetch));
             }
             // Otherwise this leader would offer the same damaged file until its next snapshot is due.

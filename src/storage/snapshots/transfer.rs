@@ -36,9 +36,6 @@ const WAIT_AFTER_OFFER: Duration = Duration::from_millis(400);
 /// The shortest time without a piece after which a fetch gives way to another offer.
 const MIN_PATIENCE: Duration = Duration::from_millis(700);
 
-/// The rate of a link explains a gap between pieces of up to this many round trips.
-const MAX_GAP_IN_ROUND_TRIPS: u32 = 8;
-
 /// So many bytes are soon fetched again.
 const CHEAP_BYTES: u64 = 1 << 20;
 
@@ -123,12 +120,6 @@ impl RoundTrip {
     fn first_wait(&self) -> Duration {
         (2 * self.shortest.unwrap_or_default()).clamp(FIRST_WAIT, WAIT_AFTER_OFFER)
     }
-
-    /// Returns as much of a gap between pieces as a slow link explains. On a quick link, a long gap only shows that a
-    /// piece was lost or late, and its sender may be gone since.
-    fn plausible(&self, gap: Duration) -> Duration {
-        self.shortest.map_or(gap, |shortest| gap.min(MAX_GAP_IN_ROUND_TRIPS * shortest))
-    }
 }
 
 /// A snapshot file that is being fetched.
@@ -156,8 +147,8 @@ pub struct Fetch {
     due: Instant,
     /// True if the sender has said that it no longer has the file.
     is_gone: bool,
-    /// True if this fetch has taken the place of one that was stuck.
-    is_second_try: bool,
+    /// The senders of the unfinished fetches that have led to this one, each giving way to the next.
+    former_senders: BTreeSet<Id>,
     began_at: Instant,
     /// The last time at which a leader has offered this file again.
     offered_at: Option<Instant>,
@@ -188,7 +179,7 @@ impl Fetch {
             wait: FIRST_WAIT,
             due: now,
             is_gone: false,
-            is_second_try: false,
+            former_senders: BTreeSet::new(),
             began_at: now,
             offered_at: None,
             last_piece_at: now,
@@ -198,9 +189,11 @@ impl Fetch {
         }
     }
 
-    /// For a fetch that takes the place of one that was stuck.
-    pub fn second_try(self) -> Self {
-        Fetch { is_second_try: true, ..self }
+    /// For a fetch to which another has given way.
+    pub fn in_place_of(self, former: Fetch) -> Self {
+        let mut former_senders = former.former_senders;
+        former_senders.insert(former.from);
+        Fetch { former_senders, ..self }
     }
 
     /// Tells the fetch that its pieces come by QUIC from now on.
@@ -248,20 +241,24 @@ impl Fetch {
         self.is_gone |= from == self.from;
     }
 
-    /// True if the file is gone, or if several requests in a row got no answer for too long.
-    pub fn is_stuck(&self, now: Instant) -> bool {
+    /// True if this leader's offer of another file must be taken: the present file is gone, or several requests in a row
+    /// got no answer for too long.
+    pub fn gives_way_to(&self, leader: Id, now: Instant) -> bool {
         let is_silent =
-            self.wait >= WAIT_AFTER_OFFER && now >= self.last_piece_at + self.patience(now);
+            self.wait >= WAIT_AFTER_OFFER && now >= self.last_piece_at + self.patience(leader, now);
         !self.is_whole() && self.is_gone || is_silent
     }
 
-    /// The time without a piece after which this fetch gives way to another offer.
-    fn patience(&self, now: Instant) -> Duration {
+    /// The time without a piece after which this fetch gives way to an offer of this leader.
+    fn patience(&self, leader: Id, now: Instant) -> Duration {
+        let is_untried = leader != self.from && !self.former_senders.contains(&leader);
         let for_piece = match self.longest_gap {
             _ if self.at >= CHEAP_BYTES => LONGEST_WAIT,
-            Some(gap) => (2 * self.round_trip.plausible(gap)).clamp(MIN_PATIENCE, LONGEST_WAIT),
+            // A slow link cannot be told from a sender that is gone. To try each leader once costs little.
+            _ if is_untried => MIN_PATIENCE,
+            Some(gap) => (2 * gap).clamp(MIN_PATIENCE, LONGEST_WAIT),
             // On a very slow link, each fetch would otherwise give way to the next before its first piece.
-            None if self.is_second_try => LONGEST_WAIT,
+            None if !self.former_senders.is_empty() => LONGEST_WAIT,
             None => MIN_PATIENCE,
         };
         if self.offered_at.is_none_or(|at| now >= at + for_piece) {
