@@ -53,23 +53,46 @@ pub struct Backlog {
 struct Follower {
     report: BacklogReport,
     heard_at: Instant,
-    /// Two log positions from the time of the follower's first report: the end of the primary's log, and the end of what
-    /// the follower had applied.
-    first: (Instance, Instance),
+    /// The end of the primary's log, and the end of what the follower had applied, when the primary began to pace the log
+    /// for it.
+    start: (Instance, Instance),
 }
 
 impl Follower {
+    fn new(report: BacklogReport, end: Instance, now: Instant) -> Self {
+        Follower { report, heard_at: now, start: (end, report.applied) }
+    }
+
+    /// Takes the follower's next report. `end` is the end of the primary's log.
+    fn update(&mut self, report: BacklogReport, end: Instance, now: Instant) {
+        // After a restart, a follower applies its log again, so `applied` goes back.
+        let has_restarted = report.applied < self.report.applied;
+        (self.report, self.heard_at) = (report, now);
+        // The log passes the limit if the window shrinks, if other followers have room, or if the primary had a backlog
+        // itself. Writes wait while the follower makes up for a small excess. For a large one, that would be an outage.
+        let is_overtaken = end > self.limit().plus(report.window / 2);
+        if has_restarted || is_overtaken {
+            *self = Follower::new(report, end, now);
+        }
+    }
+
     /// Returns the log position below which this follower has room for new commands.
     ///
     /// By its window alone, a follower that is far behind would have no room for a long time, and blocking writes for
     /// that long would be an outage too. So the log may also grow by one entry for every two that the follower has
-    /// applied since its first report. Its backlog then shrinks while the cluster still serves.
+    /// applied since the start. Its backlog then shrinks while the cluster still serves.
     fn limit(&self) -> Instance {
         let BacklogReport { applied, window } = self.report;
-        let (end, applied_at_first) = self.first;
-        let since = applied.0.saturating_sub(applied_at_first.0);
+        let (end, applied_at_start) = self.start;
+        let since = applied.0.saturating_sub(applied_at_start.0);
         applied.plus(window).max(end.plus(1 + since / 2))
     }
+}
+
+/// Returns where a primary's log will end once it has applied the commands that it has taken.
+fn end_with_pending(view: View<'_>) -> Instance {
+    let pending = view.leader().map_or(0, |leader| leader.unanswered(false).0);
+    view.end().plus(pending as u64)
 }
 
 /// Returns true if the leader that `backlog` describes needs much more than [`TARGET`] to apply the log up to `goal`.
@@ -145,11 +168,11 @@ impl Backlog {
         if !view.is_primary() {
             return;
         }
-        // After a restart, a follower applies its log again, so `applied` goes back. Treat such a report as the first.
-        // Otherwise the follower's progress would not count until it had passed the position in its old first report.
-        let earlier = self.followers.get(&leader).filter(|it| it.report.applied <= report.applied);
-        let first = earlier.map_or((view.end(), report.applied), |earlier| earlier.first);
-        self.followers.insert(leader, Follower { report, heard_at: view.now, first });
+        let end = end_with_pending(view);
+        self.followers
+            .entry(leader)
+            .and_modify(|follower| follower.update(report, end, view.now))
+            .or_insert_with(|| Follower::new(report, end, view.now));
     }
 
     /// Returns the log position below which new commands must stay; `None` if enough followers keep up.
@@ -173,8 +196,7 @@ impl Backlog {
     }
 
     pub(super) fn finding(&self, view: View<'_>) -> Option<RoleFinding> {
-        let taken = view.end().plus(view.leader()?.unanswered(false).0 as u64);
-        if self.limit(view)? > taken {
+        if self.limit(view)? > end_with_pending(view) {
             return None;
         }
         let names: Vec<&str> = self.slow_voters(view).map(|(name, _)| name).collect();

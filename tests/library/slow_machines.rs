@@ -107,6 +107,7 @@ fn a_primary_with_many_commands_answers_each_as_it_goes() {
         assert_eq!(cluster.elections().len(), elections, "{fault:?}: {:?}", cluster.elections());
         let mut answers: Vec<Duration> = cluster.done().map(|(_, done)| done).collect();
         answers.sort_unstable();
+        answers.push(cluster.now());
         answers.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap()
     };
     assert!(longest_pause(None) < 50 * MILLI);
@@ -203,6 +204,20 @@ fn a_primary_serves_while_a_follower_that_has_restarted_applies_its_log_again() 
     cluster.pass(SECOND);
     let took = cluster.put();
     assert!(took < 2 * SECOND && lag(&cluster, 1) > 20, "{took:?}");
+}
+
+/// Their windows shrink, so the log is suddenly far beyond what they have room for.
+#[test]
+fn a_primary_serves_while_followers_that_have_become_slower_apply_their_backlogs() {
+    let mut cluster = taking([Duration::ZERO, 20 * MILLI, 20 * MILLI], None);
+    add_load(&mut cluster, 1, 10 * MILLI);
+    cluster.pass(6 * SECOND);
+    set_times(&mut cluster, [Duration::ZERO, 150 * MILLI, 150 * MILLI]);
+    cluster.pass(SECOND);
+    let (before, done) = (lag(&cluster, 1), cluster.done().count());
+    cluster.pass(3 * SECOND);
+    assert!(cluster.done().count() >= done + 5, "{}", cluster.done().count() - done);
+    assert!((15..before).contains(&lag(&cluster, 1)), "{} after {before}", lag(&cluster, 1));
 }
 
 #[test]
