@@ -121,6 +121,11 @@ struct Report {
     keeps_alive: bool,
 }
 
+/// Includes acceptors that are being removed: they still vote on the log entries of the old membership.
+fn has_acceptor(membership: &Membership, party: Party) -> bool {
+    membership.roles.iter().any(|role| role.party == party && !role.is_leader())
+}
+
 /// Returns `latency`, unless its measurement has expired.
 fn aged(latency: Duration, measured_at: Instant, now: Instant) -> Duration {
     if now < measured_at + MAX_AGE { latency } else { latency.min(MIN_LATENCY) }
@@ -166,7 +171,7 @@ impl DiskLatency {
             let (phase1, phase2) = membership.sizes();
             self.epoch = membership.epoch.number;
             self.quorum_size = phase1.max(phase2);
-            self.reports.retain(|peer, _| membership.acceptors().any(|role| role.party == *peer));
+            self.reports.retain(|peer, _| has_acceptor(membership, *peer));
             self.refreshed_at = None;
         }
     }
@@ -174,9 +179,7 @@ impl DiskLatency {
     /// Records the disk latency that an acceptor reports in a message header. Ignores the headers of leaders, because
     /// nobody waits for a leader's disk.
     pub(super) fn on_header(&mut self, header: &Header, view: View<'_>) {
-        // Include acceptors that are being removed: they still vote on the log entries of the old membership.
-        let roles = &view.membership().roles;
-        if roles.iter().any(|role| role.party == header.from && !role.is_leader()) {
+        if has_acceptor(view.membership(), header.from) {
             let latency = Duration::from_millis(header.sync.into());
             self.add_report(
                 header.from,
@@ -368,7 +371,8 @@ impl DiskLatency {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::AcceptorId;
+    use crate::membership::MemberRole;
+    use crate::paxos::{AcceptorId, Epoch, Quorums};
 
     fn millis(millis: u64) -> Duration {
         Duration::from_millis(millis)
@@ -480,6 +484,27 @@ mod tests {
             assert_eq!(quorum(&mut leader, now), SLOWEST);
             now = prober.probe_at().unwrap() + SLOWEST;
         }
+    }
+
+    /// It goes on reporting its latency. Without its announcement, a deaf primary would wait for two of its syncs.
+    #[test]
+    fn an_acceptor_that_is_being_removed_is_still_known_to_have_a_keep_alive() {
+        let role = |place| MemberRole::founder("n", acceptor(place), String::new());
+        let membership = Membership {
+            epoch: Epoch { number: 1, ..Epoch::default() },
+            is_released: false,
+            version: 7,
+            quorums: Quorums::Sizes { phase1: 1, phase2: 1 },
+            roles: vec![role(0), MemberRole { is_leaving: true, ..role(1) }],
+        };
+        let mut latency = of_three();
+        let start = Instant::now();
+        latency.add_report(acceptor(1), SLOWEST, (0, 0), start);
+        latency.reports.get_mut(&acceptor(1)).unwrap().keeps_alive = true;
+        latency.follow(&membership);
+        latency.add_report(acceptor(1), SLOWEST, (0, 0), start);
+        assert_eq!(quorum(&mut latency, start), SLOWEST);
+        assert_eq!(quorum(&mut latency, start + SILENCE), Duration::ZERO);
     }
 
     /// After one slow sync, an idle acceptor of synod 0.1.3 reports the same latency for ever.
