@@ -120,9 +120,10 @@ impl World {
         Ok(())
     }
 
-    /// Tells the checkers that a fault has begun or ended.
+    /// Tells the checkers and the clients that a fault has begun or ended.
     pub fn on_fault(&mut self) -> Result<(), Failure> {
         self.checkers.elections.on_fault();
+        self.clients.on_fault(&self.cluster);
         self.check_progress()
     }
 

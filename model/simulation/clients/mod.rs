@@ -177,6 +177,13 @@ impl Clients {
         self.own.iter_mut().chain(&mut self.stranger).chain(&mut self.intruder)
     }
 
+    /// Must be called whenever a fault has begun or ended.
+    pub fn on_fault(&mut self, cluster: &Cluster) {
+        if let Some(reckless) = &mut self.reckless {
+            reckless.on_fault(cluster);
+        }
+    }
+
     /// Lets the program with a socket at this place do all that is due.
     pub fn take_turn(
         &mut self,

@@ -34,6 +34,8 @@ pub struct Reckless {
     pub(super) socket: Socket,
     random: Rng,
     outage: Option<Outage>,
+    /// True if the outage has ended since the last turn, though an equal one may have begun.
+    is_interrupted: bool,
     /// The time at which a change is tried if the outage lasts; `None` once it has been.
     tries_at: Option<Time>,
     /// Until this time, a late datagram may still arrive from a member that is lost.
@@ -115,10 +117,16 @@ impl Reckless {
             socket,
             random,
             outage: None,
+            is_interrupted: false,
             tries_at: None,
             late_until: Time::ZERO,
             ongoing: None,
         }
+    }
+
+    /// A member that is back for a moment may answer the tool, which then cannot know that it is lost again.
+    pub(super) fn on_fault(&mut self, cluster: &Cluster) {
+        self.is_interrupted |= self.outage.is_some() && Outage::of(cluster) != self.outage;
     }
 
     /// Does everything that is due, and returns the time of the next turn.
@@ -128,7 +136,7 @@ impl Reckless {
             self.late_until = now + INTERVAL + MAX_DELAY;
         }
         let outage = Outage::of(cluster);
-        if outage != self.outage {
+        if std::mem::take(&mut self.is_interrupted) || outage != self.outage {
             self.outage = outage;
             self.tries_at = Some(now.max(self.late_until) + NOTICE_TIME);
             self.ongoing = None;
