@@ -666,6 +666,39 @@ fn a_journal_does_not_grow_as_long_as_its_history_is_trimmed() {
     assert!(lost.contains(&first) && lost.contains("missing"), "{lost}");
 }
 
+/// Checks that the journal notices the loss of each of its segments, unless it loses no needed record by that.
+fn misses_what_it_needs(disk: &Disk, words: &str) {
+    let (_, all) = open(&disk.copy()).unwrap();
+    for name in disk.files().into_keys().filter(|name| name.starts_with("journal-")) {
+        if let Ok((_, rest)) = open(&disk.without(&name)) {
+            assert!(memory(&rest) == memory(&all), "{words}, without {name}");
+        }
+    }
+}
+
+/// The head of a new segment says that the earlier ones are obsolete, before its first batch has repeated the promise.
+#[test]
+fn a_lost_segment_is_noticed_whichever_call_was_the_last() {
+    let trimmed_vote =
+        |instance| vec![later_vote(instance, 25_000), Record::Trimmed(Instance(instance + 1))];
+    let mut interrupted_segments = 0;
+    for works in 0.. {
+        let (disk, mut journal) = journal_with(&[vec![Record::Round(3)]]);
+        disk.works(Some(works));
+        if (0..6).all(|instance| journal.append(trimmed_vote(instance)).is_ok()) {
+            break;
+        }
+        let disk = disk.cut_power(|_| false);
+        misses_what_it_needs(&disk, &format!("after {works} calls"));
+        let entries = inspect(&disk).unwrap().recovered.entries;
+        let (mut journal, _) = open(&disk).unwrap();
+        interrupted_segments += inspect(&disk).unwrap().recovered.entries - entries;
+        journal.mark_start().unwrap();
+        misses_what_it_needs(&disk, &format!("after {works} calls and a restart"));
+    }
+    assert!(interrupted_segments > 0);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 

@@ -1,5 +1,7 @@
 //! The mistakes of an operator. After each, the member must refuse to start, and its message must name the mistake.
 
+use std::collections::BTreeMap;
+
 use fastrand::Rng;
 
 use crate::config::ClusterConfig;
@@ -13,7 +15,8 @@ use crate::model::simulation::cluster::role::Role;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::mutants::ShellFault;
 use crate::paxos::AnyStateMachine;
-use crate::storage::journal::segment::used;
+use crate::storage::journal::identity::{IDENTITY, segment_name};
+use crate::storage::journal::segment::{oldest_needed, used};
 
 /// In a cluster of fewer members than this, there may be too few others to refuse a member.
 pub const MIN_MEMBERS: usize = 3;
@@ -89,7 +92,10 @@ impl OngoingMistake {
         self.right = member.copy_disks();
         let mut config = Some(cluster.config.clone());
         self.is_made = match self.mistake {
-            None => damage_journal(&member.roles[random.usize(..member.roles.len())].disk, random),
+            None => {
+                let disk = &member.roles[random.usize(..member.roles.len())].disk;
+                damage_one_of(needed_files(disk), disk, random)
+            }
             Some(Mistake::OlderCopy) => {
                 member.restore_disks(&self.older);
                 let mut pairs = self.right.iter().zip(&self.older);
@@ -187,8 +193,25 @@ fn has_named_machine(member: &Member) -> bool {
 
 /// Damages a segment or an identity file on a disk. Returns false if it has no such file.
 pub fn damage_journal(disk: &Disk, random: &mut Rng) -> bool {
+    damage_one_of(journal_files(disk), disk, random)
+}
+
+fn journal_files(disk: &Disk) -> BTreeMap<String, Vec<u8>> {
     let mut files = disk.files();
-    files.retain(|name, _| name.starts_with("journal") || name == "identity");
+    files.retain(|name, _| name.starts_with("journal") || name == IDENTITY);
+    files
+}
+
+/// The files of a journal without its obsolete segments. A power cut can bring these back, and nobody misses them.
+fn needed_files(disk: &Disk) -> BTreeMap<String, Vec<u8>> {
+    let mut files = journal_files(disk);
+    let Some((_, last)) = files.iter().rfind(|(name, _)| *name != IDENTITY) else { return files };
+    let oldest = segment_name(oldest_needed(last));
+    files.retain(|name, _| name == IDENTITY || *name >= oldest);
+    files
+}
+
+fn damage_one_of(files: BTreeMap<String, Vec<u8>>, disk: &Disk, random: &mut Rng) -> bool {
     let Some((name, contents)) = random.choice(files) else { return false };
     let at = random.usize(..used(&contents).max(1));
     match random.u8(..4) {

@@ -119,8 +119,8 @@ fn begin_segment(
 }
 
 impl DiskJournal {
-    /// Opens a journal that [`create`] has made before. When the call returns, all records found are durable, and the
-    /// remains of a torn batch are cleared.
+    /// Opens a journal that [`create`] has made before. When the call returns, all records found are durable, the
+    /// remains of a torn batch are cleared, and a segment that was only begun has its standing records.
     pub fn open(
         mut folder: Box<dyn Folder>,
         identity: &Label,
@@ -174,6 +174,10 @@ impl DiskJournal {
             buffer: Vec::new(),
             buggify: Buggify::NONE,
         };
+        if read.scanned.last().is_some_and(Scanned::lacks_standing) {
+            let file = segment_name(journal.open.number);
+            journal.append(journal.standing.records()).map_err(at(&file))?;
+        }
         journal.begin_ahead();
         Ok((journal, read.recovered()))
     }
@@ -639,7 +643,10 @@ fn read(folder: &dyn Folder, expected: Option<&Label>) -> Result<Read, JournalEr
         let segment = segment::scan(&owner.bytes, &bytes, position)
             .map_err(|damage| damage.of(&file, before))?;
         first = Some(next + segment.entries.len() as u64 + u64::from(!segment.is_sealed()));
-        oldest = position.oldest;
+        // A segment makes earlier ones obsolete only with its first entry, which repeats the standing records.
+        if !segment.entries.is_empty() {
+            oldest = position.oldest;
+        }
         scanned.push(segment);
     }
     if begins > oldest {

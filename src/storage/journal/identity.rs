@@ -317,7 +317,7 @@ fn check(
 }
 
 /// The name of the file that contains the label.
-pub(super) const IDENTITY: &str = "identity";
+pub(crate) const IDENTITY: &str = "identity";
 /// The name of the file that contains the identity of the cluster as text.
 const CLUSTER: &str = "cluster";
 /// The name of the file about the journals of other roles. The module [`peers`](super::peers) describes this file.
@@ -335,7 +335,7 @@ pub(super) const FIRST: u64 = 1;
 /// The prefix in the file names of segments.
 const SEGMENT: &str = "journal-";
 
-pub(super) fn segment_name(number: u64) -> String {
+pub(crate) fn segment_name(number: u64) -> String {
     format!("{SEGMENT}{number:08}")
 }
 

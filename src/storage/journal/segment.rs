@@ -10,7 +10,8 @@
 //!           and at byte 508 the CRC-32 of the journal's label and bytes 0 to 507; then entries
 //! ```
 //!
-//! In version 1 of the format, all segments are needed, and the field for the oldest needed segment is zero.
+//! In version 1 of the format, all segments are needed, and the field for the oldest needed segment is zero. In version
+//! 2, the field counts once the segment has an entry, because the first batch repeats what is needed of older segments.
 //!
 //! Once the next segment exists, a full segment is **sealed** by an entry without records, so a reader notices if the
 //! last segment is lost.
@@ -90,6 +91,12 @@ impl Scanned {
     pub(super) fn is_sealed(&self) -> bool {
         self.entries.last().is_some_and(|entry| entry.records.is_empty())
     }
+
+    /// True if the head says that earlier segments are obsolete, but the process has ended before it could repeat
+    /// their [`Standing`](crate::paxos::Standing) records.
+    pub(super) fn lacks_standing(&self) -> bool {
+        self.position.oldest > FIRST && self.entries.is_empty()
+    }
 }
 
 /// Damage that a reader found in a segment.
@@ -129,6 +136,11 @@ impl Position {
         let (first, oldest) = (word(16).unwrap_or_default(), word(24).unwrap_or_default());
         Position { number, first, oldest: oldest.max(FIRST) }
     }
+}
+
+/// The number of the oldest segment that is needed beside this one, according to its head.
+pub(crate) fn oldest_needed(bytes: &[u8]) -> u64 {
+    Position::claimed(FIRST, bytes).oldest
 }
 
 /// Creates the first bytes of a segment, up to the offset [`START`].
