@@ -123,37 +123,31 @@ async fn a_fetched_snapshot_moves_no_watcher() {
         compare: vec![Compare { key: bytes("absent"), version: 1, ..default() }],
         ..TxnRequest::of(put("a", [0; 20_000]))
     };
-    // The follower needs no snapshot if the primary's connection has kept all puts for it.
-    for first in (2..).step_by(22).take(5) {
-        let last = first + 21;
-        let mut of_present = follower.watch(all_from(first)).await.unwrap();
-        let mut of_future = follower.watch(all_from(last)).await.unwrap();
+    let (first, last) = (2, 23);
+    let mut of_present = follower.watch(all_from(first)).await.unwrap();
+    let mut of_future = follower.watch(all_from(last)).await.unwrap();
 
-        cluster.signal(behind, Signal::STOP);
-        for _ in 0..20 {
-            etcd.put(put("a", "")).await.unwrap();
-            for _ in 0..10 {
-                assert!(!etcd.txn(ballast.clone()).await.unwrap().succeeded);
-            }
-        }
-        cluster.signal(behind, Signal::CONT);
-        eventually("the follower catches up", async || follower.range(get("a")).await.ok()).await;
-        for _ in 0..2 {
-            etcd.put(put("a", "")).await.unwrap();
-        }
-        for (stream, from) in [(&mut of_present, first), (&mut of_future, last)] {
-            let mut revisions = Vec::new();
-            while revisions.last() < Some(&last) {
-                let events = next(stream).await.events;
-                revisions.extend(events.into_iter().map(|event| event.kv.unwrap().mod_revision));
-            }
-            assert_eq!(revisions, Vec::from_iter(from..=last));
-        }
-        if cluster.log(behind).contains("has fetched a") {
-            return;
+    // The primary's connection keeps up to 9 MiB for the follower. These are 12 MB.
+    cluster.signal(behind, Signal::STOP);
+    for _ in 0..20 {
+        etcd.put(put("a", "")).await.unwrap();
+        for _ in 0..30 {
+            assert!(!etcd.txn(ballast.clone()).await.unwrap().succeeded);
         }
     }
-    panic!("the follower has never needed a snapshot");
+    cluster.signal(behind, Signal::CONT);
+    cluster.log_with(behind, "has fetched a").await;
+    for _ in 0..2 {
+        etcd.put(put("a", "")).await.unwrap();
+    }
+    for (stream, from) in [(&mut of_present, first), (&mut of_future, last)] {
+        let mut revisions = Vec::new();
+        while revisions.last() < Some(&last) {
+            let events = next(stream).await.events;
+            revisions.extend(events.into_iter().map(|event| event.kv.unwrap().mod_revision));
+        }
+        assert_eq!(revisions, Vec::from_iter(from..=last));
+    }
 }
 
 #[tokio::test]
