@@ -36,6 +36,10 @@ impl TurnChecker {
         if turn.queued > cluster.settings.queue {
             fail!("{} datagrams wait, which is beyond the bound", turn.queued);
         }
+        let replies = role.leader().map_or(0, |leader| leader.executor().sessions().reply_bytes());
+        if replies > cluster.config.limits.reply_bytes {
+            fail!("{} keeps {replies} bytes of replies, which is beyond the bound", role.party);
+        }
         if !turn.has_spun {
             self.spins.remove(&turn.place);
         } else if *self.spins.entry(turn.place).and_modify(|spins| *spins += 1).or_default()

@@ -63,6 +63,16 @@ struct Task {
     is_repeat: bool,
 }
 
+/// Checks that a task is told of a full store only with the limit that the cluster has.
+fn check_refusal(pending: &Pending, cluster: &Cluster) -> Result<(), Failure> {
+    if let Some(full) = pending.store_full()
+        && cluster.settings.store_limit != Some(full.limit)
+    {
+        fail!("a request of a shared client is refused without cause: {full}");
+    }
+    Ok(())
+}
+
 impl Application {
     pub(super) fn new(
         cluster: &mut Cluster,
@@ -137,7 +147,10 @@ impl Application {
         let mut has_repeated = false;
         for mut task in std::mem::take(&mut self.tasks) {
             match Pin::new(&mut task.pending).poll(&mut Context::from_waker(Waker::noop())) {
-                Poll::Ready(outcome) => has_repeated |= self.settle(&task, outcome, now)?,
+                Poll::Ready(outcome) => {
+                    check_refusal(&task.pending, cluster)?;
+                    has_repeated |= self.settle(&task, outcome, now)?;
+                }
                 Poll::Pending if now < task.deadline => self.tasks.push(task),
                 Poll::Pending => fail!("a request of a shared client outlasts its timeout"),
             }

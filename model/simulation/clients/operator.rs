@@ -1,6 +1,7 @@
 //! An operator who runs one tool after another, by the library's blocking functions, and checks what they say.
 //!
-//! During faults a tool may fail, but it must not lie. After them, `status` must say that the cluster is healthy.
+//! During faults a tool may fail, but it must not lie. After them, `status` must say that the cluster is healthy, and show
+//! what the members' programs report.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,13 +27,16 @@ use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::random::millis;
 use crate::paxos::{Decree, Instance, Outcome};
-use crate::status::HealthState;
+use crate::status::{HealthState, topic};
 
 /// The time for which a tool waits for an answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The findings of `status` that may outlast the faults, because they tell of the recent past, or of the machines.
 const LINGERING: [&str; 3] = ["refused", "disk", "clock"];
+
+/// What the members' programs report once the faults have ended.
+const REMARK: &str = "has no jobs left";
 
 #[derive(Clone, Debug)]
 enum Tool {
@@ -143,6 +147,11 @@ impl Operator {
     }
 
     fn begin(&mut self, cluster: &mut Cluster, checkers: &Checkers) -> Result<(), Failure> {
+        if self.is_concluding {
+            for running in cluster.listed_roles().filter_map(|role| role.running.as_ref()) {
+                running.reporter.raise("jobs", HealthState::Healthy, REMARK);
+            }
+        }
         let tool = match self.random.u8(..10) {
             _ if self.is_concluding => Tool::Status,
             0 => Tool::Members,
@@ -243,7 +252,14 @@ impl Operator {
                 !LINGERING.contains(&finding.about)
                     && !may_last(cluster, finding.about, &finding.words)
             });
-            self.complaint = lasting.map(|finding| format!("status says that {}", finding.words));
+            let shows_remark = health.findings.iter().any(|finding| {
+                finding.about == topic::APPLICATION && finding.words.contains(REMARK)
+            });
+            self.complaint = match lasting {
+                Some(finding) => Some(format!("status says that {}", finding.words)),
+                None if shows_remark => None,
+                None => Some("status omits what the members' programs report".to_owned()),
+            };
         }
         Ok(())
     }

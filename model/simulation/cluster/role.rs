@@ -18,6 +18,7 @@ use crate::env::buggify::Site;
 use crate::host::Host;
 use crate::host::prepared::Prepared;
 use crate::host::readers::Desk;
+use crate::host::reporter::Reporter;
 use crate::host::stop::Stop;
 use crate::host::telemetry::meter::LastReading;
 use crate::membership::party::{Party, RoleKind};
@@ -64,6 +65,8 @@ pub struct Running {
     pub desk: Option<(Arc<Desk>, Arc<()>)>,
     /// Where the host publishes its metrics.
     pub reading: LastReading,
+    /// Where the member's own program reports its health.
+    pub reporter: Reporter,
     pub(super) turns: u64,
     /// The time at which the role has finished its last turn.
     pub(super) free_at: Time,
@@ -179,6 +182,7 @@ impl Role {
         let has_speaker = fault != Some(ShellFault::NoKeepAlive);
         let speaker = has_speaker
             .then(|| Speaker::start(&services.keep_alive, &actor, &endpoint, &self.clock));
+        let reporter = services.reporter.clone();
         let journal = SimulatedJournal::new(journal, fault);
         let prepared = Prepared { me, actor, storage, journal, recorder, neighbour, services };
         let mut host =
@@ -196,6 +200,7 @@ impl Role {
             busy_since: None,
             desk,
             reading,
+            reporter,
             turns: 0,
             free_at: Time::ZERO,
             wakes_at: None,
