@@ -62,7 +62,7 @@ impl RefusalChecker {
             }
             // The state machine answers this read only through the log.
             (Outcome::Unknown(Unknown::Forgotten), _, Some(id)) if id.is_read() => {
-                cluster.machine.query(command, &mut Vec::new()).is_none()
+                cluster.machine.clone().query(command, &mut Vec::new()).is_none()
             }
             (Outcome::Unknown(Unknown::Forgotten), _, Some(id)) => {
                 let lease_end = id.client.lease_start.plus(cluster.config.limits.lease);

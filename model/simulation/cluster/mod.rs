@@ -109,7 +109,8 @@ pub struct Cluster {
     pub config: ClusterConfig,
     /// The file of the current members, which an administrator keeps up to date.
     pub current_config: ClusterConfig,
-    /// The state machine of all members, before the first command.
+    /// The state machine of all members, before the first command. Apply or query only a clone: once a machine on disk is
+    /// used, its clones share its state.
     pub machine: AnyStateMachine,
     pub past: Past,
     pub members: Vec<Member>,
