@@ -151,7 +151,7 @@ impl World {
         match &scenario.load.mix.own {
             Some(workload) => answers::check(cluster, &checkers.ledger, workload, exchanges)?,
             None => {
-                let workload = StoreWorkload::new(1).on(cluster.machine.clone());
+                let workload = StoreWorkload::new(1).on(cluster.new_state_machine());
                 answers::check(cluster, &checkers.ledger, &workload, exchanges)?;
             }
         }

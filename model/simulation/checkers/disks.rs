@@ -218,14 +218,15 @@ struct Restarted {
 struct Home<'a> {
     member: &'a Member,
     config: &'a ClusterConfig,
-    machine: &'a AnyStateMachine,
+    machine: AnyStateMachine,
     buggify: Buggify,
 }
 
 impl<'a> Home<'a> {
     fn of(cluster: &'a Cluster, member: &'a Member) -> Self {
         let config = member.joins_with.as_ref().unwrap_or(&cluster.config);
-        let machine = member.software.machine.as_ref().unwrap_or(&cluster.machine);
+        let machine =
+            member.software.machine.clone().unwrap_or_else(|| cluster.new_state_machine());
         Home { member, config, machine, buggify: cluster.settings.buggify }
     }
 
@@ -247,7 +248,7 @@ impl<'a> Home<'a> {
     fn start_in(&self, environment: &Environment, role: &Role) -> Result<Restarted, StartError> {
         let installed = Installation::new(self.config, base(), &self.member.name, environment)?;
         let PreparedRole { role: prepared, recovered } =
-            installed.prepare(role.kind, self.machine, &Default::default())?;
+            installed.prepare(role.kind, &self.machine, &Default::default())?;
         let state = prepared.actor.on_start(Default::default(), &prepared.storage, &mut Out::new());
         Ok(Restarted { state, journal: prepared.journal, is_torn: recovered.torn > 0 })
     }
@@ -292,7 +293,7 @@ impl<'a> Home<'a> {
         }
         let copies: Vec<_> = roles.iter().map(|role| (role.kind, role.disk.copy())).collect();
         let environment = self.elsewhere(&copies)?;
-        match Rescued::read_in(&environment, (self.config, base(), name), self.machine, false) {
+        match Rescued::read_in(&environment, (self.config, base(), name), &self.machine, false) {
             Ok(rescued) => Ok(Some(Claim {
                 by: format!("a rescue from {name}"),
                 until: log.end,

@@ -202,6 +202,6 @@ impl Checkers {
         }
         let round_trip = cluster.settings.network.longest_round_trip();
         let slack = (!self.expectations.has_wrong_time).then_some(round_trip);
-        self.ledger.audit(cluster.machine.clone(), slack)
+        self.ledger.audit(cluster.new_state_machine(), slack)
     }
 }

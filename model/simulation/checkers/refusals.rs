@@ -62,14 +62,14 @@ impl RefusalChecker {
             }
             // The state machine answers this read only through the log.
             (Outcome::Unknown(Unknown::Forgotten), _, Some(id)) if id.is_read() => {
-                cluster.machine.clone().query(command, &mut Vec::new()).is_none()
+                cluster.new_state_machine().query(command, &mut Vec::new()).is_none()
             }
             (Outcome::Unknown(Unknown::Forgotten), _, Some(id)) => {
                 let lease_end = id.client.lease_start.plus(cluster.config.limits.lease);
                 lease_end <= self.horizon || ledger.applied().any(|applied| applied.id == id)
             }
             (Outcome::Rejected(Rejected::TooLarge), ..) => {
-                command.len() > cluster.machine.largest_command()
+                command.len() > cluster.new_state_machine().largest_command()
             }
             (Outcome::Rejected(Rejected::NoRoom), ..) => command.len() > MAX_COMMAND,
             _ => false,

@@ -19,6 +19,8 @@ use crate::client::net::Net;
 use crate::client::{Pending, SharedClient};
 use crate::membership::party::RoleKind;
 use crate::model::lab::chaos::verdict::{Exchange, Told};
+use crate::model::simulation::checkers::Checkers;
+use crate::model::simulation::checkers::refusals::Refused;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::endpoint::Place;
 use crate::model::simulation::cluster::environment::Time;
@@ -61,16 +63,6 @@ struct Task {
     exchange: usize,
     deadline: Time,
     is_repeat: bool,
-}
-
-/// Checks that a task is told of a full store only with the limit that the cluster has.
-fn check_refusal(pending: &Pending, cluster: &Cluster) -> Result<(), Failure> {
-    if let Some(full) = pending.store_full()
-        && cluster.settings.store_limit != Some(full.limit)
-    {
-        fail!("a request of a shared client is refused without cause: {full}");
-    }
-    Ok(())
 }
 
 impl Application {
@@ -127,7 +119,11 @@ impl Application {
     }
 
     /// Does everything that is due, and returns the time of the next turn.
-    pub(super) fn take_turn(&mut self, cluster: &mut Cluster) -> Result<Option<Time>, Failure> {
+    pub(super) fn take_turn(
+        &mut self,
+        cluster: &mut Cluster,
+        checkers: &Checkers,
+    ) -> Result<Option<Time>, Failure> {
         let now = cluster.now();
         if self.asks_at.is_some_and(|at| at <= now) {
             for _ in 0..self.random.usize(1..=3) {
@@ -148,7 +144,7 @@ impl Application {
         for mut task in std::mem::take(&mut self.tasks) {
             match Pin::new(&mut task.pending).poll(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(outcome) => {
-                    check_refusal(&task.pending, cluster)?;
+                    self.check_refusal(&task, &outcome, cluster, checkers)?;
                     has_repeated |= self.settle(&task, outcome, now)?;
                 }
                 Poll::Pending if now < task.deadline => self.tasks.push(task),
@@ -199,6 +195,24 @@ impl Application {
             told: Told::Unknown,
         });
         Ok(())
+    }
+
+    /// Checks the reason if a task is told that the store is full.
+    fn check_refusal(
+        &self,
+        task: &Task,
+        outcome: &Outcome,
+        cluster: &Cluster,
+        checkers: &Checkers,
+    ) -> Result<(), Failure> {
+        let full = task.pending.store_full();
+        if full.is_none() {
+            return Ok(());
+        }
+        let command = &self.exchanges[task.exchange].command;
+        let refused = Refused { command, id: task.pending.request(), outcome, full };
+        let is_tenant = self.commands.holder == Holder::Tenant;
+        checkers.refusals.check(cluster, &checkers.ledger, &refused, is_tenant)
     }
 
     /// Notes the outcome of a task. Returns true if its request is asked for again.

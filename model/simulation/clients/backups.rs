@@ -123,7 +123,7 @@ impl BackupClient {
             }
         }
         if let Some(current) = self.current.take_if(|current| current.download.is_whole()) {
-            ledger.claim(current.check(&cluster.machine)?);
+            ledger.claim(current.check(&cluster.new_state_machine())?);
             self.last = self.last.map(|last| last + 1);
             self.rest(now);
         }

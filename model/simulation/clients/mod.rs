@@ -199,7 +199,7 @@ impl Clients {
         } else if let Some(application) =
             self.application.as_mut().filter(|own| own.socket.place == place)
         {
-            application.take_turn(cluster)?
+            application.take_turn(cluster, checkers)?
         } else if let Some(readers) = self.readers.as_mut().filter(|own| own.place == place) {
             readers.order(cluster, &checkers.ledger)
         } else if let Some(watcher) = self.watcher.as_mut().filter(|own| own.socket.place == place)

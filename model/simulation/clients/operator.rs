@@ -252,17 +252,23 @@ impl Operator {
                 !LINGERING.contains(&finding.about)
                     && !may_last(cluster, finding.about, &finding.words)
             });
-            let shows_remark = health.findings.iter().any(|finding| {
-                finding.about == topic::APPLICATION && finding.words.contains(REMARK)
-            });
+            let remarking = remarking_members(health);
+            let omitted = cluster.listed().find(|member| !remarking.contains(&&*member.name));
             self.complaint = match lasting {
                 Some(finding) => Some(format!("status says that {}", finding.words)),
-                None if shows_remark => None,
-                None => Some("status omits what the members' programs report".to_owned()),
+                None => omitted.map(|member| format!("status omits what {} reports", member.name)),
             };
         }
         Ok(())
     }
+}
+
+/// Returns the names of the members whose [`REMARK`] the status shows.
+fn remarking_members(health: &Health) -> Vec<&str> {
+    let reported = health.findings.iter().filter(|finding| finding.about == topic::APPLICATION);
+    let names =
+        reported.filter_map(|finding| finding.words.strip_suffix(REMARK)?.strip_suffix(": "));
+    names.flat_map(|names| names.split(", ")).collect()
 }
 
 impl Tool {

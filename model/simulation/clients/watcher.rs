@@ -59,7 +59,7 @@ fn sources(cluster: &Cluster, checkers: &Checkers) -> Vec<Source> {
         || cluster.settings.buggify.has(Site::OneHistory)
         || cluster.settings.begins_with_backup
         // Such a machine decides by itself when it wants a snapshot.
-        || cluster.machine.has_applied().is_some();
+        || cluster.new_state_machine().has_applied().is_some();
     let mut sources = Vec::new();
     for member in cluster.members.iter().filter(|member| member.standing >= Standing::Leaving) {
         for role in &member.roles {

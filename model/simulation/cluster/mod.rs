@@ -109,9 +109,6 @@ pub struct Cluster {
     pub config: ClusterConfig,
     /// The file of the current members, which an administrator keeps up to date.
     pub current_config: ClusterConfig,
-    /// The state machine of all members, before the first command. Apply or query only a clone: once a machine on disk is
-    /// used, its clones share its state.
-    pub machine: AnyStateMachine,
     pub past: Past,
     pub members: Vec<Member>,
     pub links: Links,
@@ -121,6 +118,7 @@ pub struct Cluster {
     pub has_begun: bool,
     /// The size of the largest datagram that reaches the role at each of these places, in bytes.
     pub narrow: std::collections::BTreeMap<Place, usize>,
+    unused_machine: AnyStateMachine,
     topology: Topology,
     /// The member and the index of the role at each place. The places after these are those of clients.
     roles: Vec<(usize, usize)>,
@@ -179,7 +177,7 @@ impl Cluster {
             variant,
             current_config: config.clone(),
             config,
-            machine,
+            unused_machine: machine,
             past,
             members,
             links: Links::new(settings.network, random.fork()),
@@ -265,6 +263,12 @@ impl Cluster {
     fn role_at_mut(&mut self, place: Place) -> &mut Role {
         let (member, index) = self.roles[place];
         &mut self.members[member].roles[index]
+    }
+
+    /// Returns the state machine of all members as it is before the first command. Each caller gets a clone, because a
+    /// machine on disk that has been used shares its state with its later clones.
+    pub fn new_state_machine(&self) -> AnyStateMachine {
+        self.unused_machine.clone()
     }
 
     /// Returns the roles of all machines.

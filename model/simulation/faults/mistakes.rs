@@ -8,7 +8,7 @@ use crate::config::ClusterConfig;
 use crate::env::folder::Folder;
 use crate::model::lab::chaos::plan::{Mistake, OLDER, entries};
 use crate::model::simulation::cluster::Cluster;
-use crate::model::simulation::cluster::disk::Disk;
+use crate::model::simulation::cluster::disk::{Disk, SECTOR};
 use crate::model::simulation::cluster::machines::impostor;
 use crate::model::simulation::cluster::member::{Member, Standing, StartOptions};
 use crate::model::simulation::cluster::role::Role;
@@ -205,7 +205,9 @@ fn journal_files(disk: &Disk) -> BTreeMap<String, Vec<u8>> {
 /// The files of a journal without its obsolete segments. A power cut can bring these back, and nobody misses them.
 fn needed_files(disk: &Disk) -> BTreeMap<String, Vec<u8>> {
     let mut files = journal_files(disk);
-    let Some((_, last)) = files.iter().rfind(|(name, _)| *name != IDENTITY) else { return files };
+    // The head of a segment counts only once the segment has an entry.
+    let last = files.iter().rfind(|(name, bytes)| *name != IDENTITY && used(bytes) > SECTOR);
+    let Some((_, last)) = last else { return files };
     let oldest = segment_name(oldest_needed(last));
     files.retain(|name, _| name == IDENTITY || *name >= oldest);
     files
