@@ -94,8 +94,9 @@ pub struct Statistics {
     pub datagrams: u64,
     /// A hash of these datagrams and their times of arrival.
     pub digest: u64,
-    /// The bytes that were sent from one member to another, and from clients.
+    /// The bytes that were sent from one member to another.
     pub bytes_between_members: u64,
+    /// The bytes that were sent by clients whose key the members accept.
     pub bytes_from_clients: u64,
     /// The number of QUIC's packets that were sent.
     pub packets: u64,
@@ -330,7 +331,10 @@ impl Cluster {
     fn transmit(&mut self, from: Place, to: Place, mut bytes: Vec<u8>, sent_at: Time) {
         let link = (self.machine_at(from), self.machine_at(to));
         match link {
-            (CLIENTS, _) => self.statistics.bytes_from_clients += bytes.len() as u64,
+            (CLIENTS, _) if self.accepts_client(from) => {
+                self.statistics.bytes_from_clients += bytes.len() as u64;
+            }
+            (CLIENTS, _) => {}
             (sender, receiver) if receiver != CLIENTS && receiver != sender => {
                 self.statistics.bytes_between_members += bytes.len() as u64;
             }

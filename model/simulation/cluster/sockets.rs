@@ -29,6 +29,7 @@ impl Socket {
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) socket: Socket,
+    holder: Holder,
     wakes_at: Option<Time>,
 }
 
@@ -47,9 +48,14 @@ impl Cluster {
             environment(&clock, seed, &Disks::default()).under_test(self.settings.buggify);
         let place = self.roles.len() + self.clients.len();
         let socket = Socket { place, endpoint, clock, environment };
-        self.clients.push(Slot { socket: socket.clone(), wakes_at: None });
+        self.clients.push(Slot { socket: socket.clone(), holder, wakes_at: None });
         self.wake_client(place, self.now);
         socket
+    }
+
+    /// Returns true if the members accept the key or the certificate of the client at this place.
+    pub(super) fn accepts_client(&self, place: Place) -> bool {
+        self.clients[place - self.roles.len()].holder.may_read()
     }
 
     /// Plans a turn of a client, unless an earlier one is planned.
