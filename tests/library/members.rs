@@ -374,6 +374,24 @@ fn any_executor_can_poll_a_request_and_a_dropped_one_is_done_too() {
     assert_eq!(histories.iter().map(Vec::len).max(), Some(150));
 }
 
+#[test]
+fn a_shared_client_tells_why_a_full_store_refuses() {
+    let mut config = three_members("shared-full");
+    config.members.truncate(1);
+    config.set_store_limit(1_000);
+    let cluster = Cluster::start_with(config, KvStore::default());
+    let client = SharedClient::new(&cluster.config).unwrap();
+    let refusal = |key: &[u8]| {
+        let put = KvCommand::Put { key: key.to_vec(), value: vec![0; 2_000] }.encode().unwrap();
+        let pending = client.submit(&put, WITHIN).unwrap();
+        assert_eq!(matches!(pending.wait(), Outcome::Done(_)), pending.store_full().is_none());
+        pending.store_full()
+    };
+    assert_eq!(refusal(b"first"), None);
+    let full = refusal(b"second").expect("the first put has filled the store");
+    assert!(full.bytes > 2_000 && full.limit == 1_000 && !full.is_quota, "{full:?}");
+}
+
 /// In this test, no member is running.
 #[test]
 fn requests_without_an_answer_end_in_time_and_so_does_the_thread() {
