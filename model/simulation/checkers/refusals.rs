@@ -3,6 +3,7 @@
 use super::ledger::Ledger;
 use super::store::is_below_prefix;
 use crate::model::simulation::cluster::Cluster;
+use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::machines::Program;
 use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::failure::{Failure, fail};
@@ -44,9 +45,10 @@ impl RefusalChecker {
         cluster: &Cluster,
         ledger: &Ledger,
         refused: &Refused<'_>,
-        is_tenant: bool,
+        holder: Holder,
     ) -> Result<(), Failure> {
         let Refused { command, id, outcome, full } = *refused;
+        let is_tenant = holder == Holder::Tenant;
         let is_store = matches!(cluster.settings.program, Program::Store);
         let is_true = match (outcome, full, id) {
             (_, Some(StoreFull::FORBIDDEN), _) => {

@@ -211,8 +211,7 @@ impl Application {
         }
         let command = &self.exchanges[task.exchange].command;
         let refused = Refused { command, id: task.pending.request(), outcome, full };
-        let is_tenant = self.commands.holder == Holder::Tenant;
-        checkers.refusals.check(cluster, &checkers.ledger, &refused, is_tenant)
+        checkers.refusals.check(cluster, &checkers.ledger, &refused, self.commands.holder)
     }
 
     /// Notes the outcome of a task. Returns true if its request is asked for again.

@@ -20,7 +20,6 @@ use crate::model::simulation::checkers::progress::{Wait, Waiter};
 use crate::model::simulation::checkers::refusals::Refused;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::environment::Time;
-use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::cluster::watched::ActiveRules;
 use crate::model::simulation::failure::{Failure, fail};
@@ -387,8 +386,8 @@ impl Client {
             _ if now >= request.gives_up_at => is_served = false,
             outcome => {
                 let refused = Refused { command: &request.command, id: settled.id, outcome, full };
-                let is_tenant = self.commands.holder == Holder::Tenant;
-                checkers.refusals.check(cluster, &checkers.ledger, &refused, is_tenant)?;
+                let holder = self.commands.holder;
+                checkers.refusals.check(cluster, &checkers.ledger, &refused, holder)?;
             }
         }
         if is_served && session == self.process.reads {
