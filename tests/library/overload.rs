@@ -187,3 +187,21 @@ fn a_client_with_a_short_window_sends_the_commands_that_have_most_of_their_time_
     let slow = cluster.world.clients.exchanges().filter(is_slow_write).count();
     assert!(slow < done / 4, "{slow} of {done} are slow");
 }
+
+/// Each command waits for about half of its timeout, and each outcome brings a fresh one that could pass it.
+#[test]
+fn no_command_expires_in_a_backlog_that_can_be_sent_in_time() {
+    let mut cluster = slow_cluster_with(2);
+    cluster.add_client(Pace {
+        at_once: 24,
+        commands: 200,
+        pause: Duration::ZERO,
+        timeout: 2 * SECOND,
+        named: u32::MAX,
+        ..Pace::PROBE
+    });
+    cluster.until(|cluster| cluster.world.clients.exchanges().count() == 201);
+    assert_eq!(cluster.done().count(), 201);
+    let waited = cluster.done().filter(|(asked, done)| *done - *asked > SECOND / 2).count();
+    assert!(waited > 50, "only {waited} have waited for a quarter of their timeout");
+}

@@ -3,8 +3,8 @@
 //! A request in the backlog has no name yet. If its deadline comes, it is certainly not applied, and its session keeps
 //! its lease. So under overload, callers learn that their commands had no effect, and the cluster never sees them.
 //!
-//! Requests leave in order, except those that have waited long, or have too little time left. If these kept their places,
-//! every request of a long backlog would be sent just before its deadline, and the least delay would make all fail.
+//! Requests leave in order while the whole backlog can be sent in time. In a longer one, fresh requests pass those that
+//! have waited long. Otherwise every request would be sent just before its deadline, and the least delay would make all fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,6 +17,9 @@ use crate::paxos::{Handle, Invariants, holds};
 /// A request is fresh until it has waited for this part of its timeout.
 const FRESH_PART: u32 = 8;
 
+/// A request should be sent with this part of its timeout left.
+const RESERVE_PART: u32 = 4;
+
 /// A request that no session has seen.
 #[derive(Debug)]
 pub(super) struct NewRequest {
@@ -28,8 +31,17 @@ pub(super) struct NewRequest {
 }
 
 impl NewRequest {
+    fn timeout(&self) -> Duration {
+        self.deadline.saturating_duration_since(self.asked_at)
+    }
+
     fn is_fresh(&self, now: Instant) -> bool {
-        now <= self.asked_at + self.deadline.saturating_duration_since(self.asked_at) / FRESH_PART
+        now <= self.asked_at + self.timeout() / FRESH_PART
+    }
+
+    /// Returns how much longer the request can wait before it uses up its reserve.
+    fn slack(&self, now: Instant) -> Duration {
+        self.deadline.saturating_duration_since(now).saturating_sub(self.timeout() / RESERVE_PART)
     }
 }
 
@@ -43,11 +55,17 @@ pub(super) struct Backlog {
     deadlines: BTreeSet<(Instant, Handle)>,
     /// Requests with lower handles have been passed over, because they had too little time left.
     first_timely: u64,
+    /// The same for requests that had no slack.
+    first_with_slack: u64,
     /// The same for requests that were not fresh.
     first_fresh: u64,
     /// How long a request takes once its session has it.
     response_time: Recent,
+    /// The mean time between the outcomes of two requests.
+    interval: Recent,
     measured_at: Option<Instant>,
+    /// The number of outcomes since `measured_at`.
+    outcomes: u32,
 }
 
 impl Backlog {
@@ -60,23 +78,35 @@ impl Backlog {
         self.requests.insert(handle, request);
     }
 
-    /// Chooses the oldest request that has enough time left, and prefers a fresh one. If none has enough time, chooses the
-    /// newest, which has the best chance.
+    /// Chooses the oldest request that has enough time left. It prefers one with slack, or a fresh one if the backlog is
+    /// too long. If none has enough time, chooses the newest, which has the best chance.
     pub(super) fn next(&mut self, now: Instant) -> Option<(Handle, SessionKey)> {
-        let (&newest, _) = self.requests.last_key_value()?;
-        let first_from = |first: u64, must_be_fresh: bool| {
-            let found = self.requests.range(Handle(first)..).find(|(_, request)| {
-                self.is_timely(request, now) && (!must_be_fresh || request.is_fresh(now))
-            });
-            found.map_or(newest.0 + 1, |(handle, _)| handle.0).max(first)
+        let (&newest, last) = self.requests.last_key_value()?;
+        let count = u32::try_from(self.requests.len()).unwrap_or(u32::MAX);
+        let preferred = if self.interval.get().saturating_mul(count) < last.slack(now) {
+            let has_slack = |request: &NewRequest| !request.slack(now).is_zero();
+            self.first_with_slack = self.first_from(self.first_with_slack, has_slack, now);
+            self.first_with_slack
+        } else {
+            self.first_fresh = self.first_from(self.first_fresh, |it| it.is_fresh(now), now);
+            self.first_fresh
         };
-        let first_fresh = first_from(self.first_fresh, true);
-        self.first_timely = first_from(self.first_timely, false);
-        self.first_fresh = first_fresh;
-        let candidates = [Handle(self.first_fresh), Handle(self.first_timely), newest];
-        candidates
+        self.first_timely = self.first_from(self.first_timely, |_| true, now);
+        [Handle(preferred), Handle(self.first_timely), newest]
             .into_iter()
             .find_map(|handle| Some((handle, self.requests.get(&handle)?.session)))
+    }
+
+    /// Returns the first handle from `first` on whose request is timely and wanted, or else one after all of them.
+    fn first_from(&self, first: u64, is_wanted: impl Fn(&NewRequest) -> bool, now: Instant) -> u64 {
+        let mut end = first;
+        for (handle, request) in self.requests.range(Handle(first)..) {
+            if self.is_timely(request, now) && is_wanted(request) {
+                return handle.0;
+            }
+            end = handle.0 + 1;
+        }
+        end
     }
 
     /// Returns true if a request has enough time left to be answered.
@@ -103,9 +133,12 @@ impl Backlog {
     /// Notes how long a request takes, which its session has got at `admitted_at`.
     #[inline]
     pub(super) fn observe(&mut self, admitted_at: Instant, took: Duration, now: Instant) {
+        self.outcomes = self.outcomes.saturating_add(1);
         // Measurements do not overlap. Otherwise one stall would be measured by all requests that it holds up.
         if self.measured_at.is_none_or(|at| at <= admitted_at) {
-            self.measured_at = Some(now);
+            let since = self.measured_at.replace(now).unwrap_or(admitted_at);
+            let outcomes = std::mem::take(&mut self.outcomes);
+            self.interval.add(now.saturating_duration_since(since) / outcomes);
             self.response_time.add(took);
         }
     }
