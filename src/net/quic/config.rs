@@ -7,7 +7,8 @@ use std::time::Duration;
 use quinn_proto::congestion::CubicConfig;
 use quinn_proto::crypto::rustls::QuicServerConfig;
 use quinn_proto::{
-    AckFrequencyConfig, Endpoint, EndpointConfig, ServerConfig, TransportConfig, VarInt,
+    AckFrequencyConfig, Endpoint, EndpointConfig, MtuDiscoveryConfig, ServerConfig,
+    TransportConfig, VarInt,
 };
 
 use super::crypto::Identities;
@@ -62,14 +63,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Returns the size of the largest packet that peers may send. A client has no jumbo frames: it connects often, and
-    /// quinn pads a packet of each handshake to the full size.
-    fn max_packet(&self) -> usize {
-        if self.role.is_some() { MAX_PACKET } else { USUAL_PACKET }
-    }
-
     pub(super) fn packet_size(&self) -> usize {
-        self.path.clamp(MIN_PACKET, self.max_packet())
+        self.path.clamp(MIN_PACKET, MAX_PACKET)
     }
 
     /// Returns the size of the largest frame that needs no stream.
@@ -104,12 +99,16 @@ impl Settings {
     pub(super) fn transport(&self) -> Arc<TransportConfig> {
         let mut cubic = CubicConfig::default();
         cubic.initial_window(INITIAL_WINDOW.max(2 * self.packet_size()) as u64);
+        let mut discovery = MtuDiscoveryConfig::default();
+        discovery.upper_bound(self.packet_size() as u16);
         let mut config = TransportConfig::default();
         config
             .congestion_controller_factory(Arc::new(cubic))
             .initial_mtu(self.packet_size() as u16)
-            .min_mtu(self.packet_size() as u16)
-            .mtu_discovery_config(None)
+            // Handshakes and probes are padded to this size. In jumbo packets, they would fill the first window. quinn also
+            // falls back to this size if only larger packets get lost, and tries these again after a minute.
+            .min_mtu(self.packet_size().min(USUAL_PACKET) as u16)
+            .mtu_discovery_config(Some(discovery))
             .initial_rtt(INITIAL_ROUND_TRIP)
             .max_idle_timeout(Some(VarInt::from_u32(IDLE_TIMEOUT.as_millis() as u32).into()))
             .max_concurrent_bidi_streams(0_u32.into())
@@ -138,7 +137,7 @@ impl Settings {
         let ids = self.connection_ids("own");
         let mut config = EndpointConfig::new(Arc::new(self.reset_key()));
         config
-            .max_udp_payload_size(self.max_packet() as u16)
+            .max_udp_payload_size(MAX_PACKET as u16)
             .map_err(io::Error::other)?
             .cid_generator(move || Box::new(ids.clone()))
             .supported_versions(vec![1])
@@ -149,7 +148,9 @@ impl Settings {
         if self.role.is_some() {
             server = Some(self.server(identities.server_config()?));
         }
-        Ok(Endpoint::new(Arc::new(config), server, false, None))
+        // The search never goes beyond the configured size, so it does not matter if the system fragments its probes.
+        let allows_mtu_discovery = true;
+        Ok(Endpoint::new(Arc::new(config), server, allows_mtu_discovery, None))
     }
 
     pub(super) fn server(&self, crypto: QuicServerConfig) -> Arc<ServerConfig> {

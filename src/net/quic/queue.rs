@@ -55,7 +55,7 @@ pub(super) enum Lane {
     Bulk,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Waiting {
     pub(super) bytes: Bytes,
     pub(super) needs_stream: bool,

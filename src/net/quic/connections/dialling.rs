@@ -125,6 +125,7 @@ impl Connections {
             connections: SmallVec::new(),
             current: None,
             queue: SendQueue::new(Arc::clone(&self.queued_bytes)),
+            doubtful: None,
             is_member,
         });
         peer.connections.push(handle);

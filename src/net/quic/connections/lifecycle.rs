@@ -7,6 +7,7 @@ use quinn_proto::{ConnectionHandle, EndpointEvent};
 
 use super::Connections;
 use crate::net::quic::connection::{Connection, Phase};
+use crate::net::quic::queue::Lane;
 use crate::net::quic::{Event, Output};
 
 impl Connections {
@@ -107,6 +108,12 @@ impl Connections {
         }
         if let Some(peer) = self.peers.get_mut(&address) {
             peer.current = Some(handle);
+            // A frame that still waits needs no copy, and a copy must not fall behind later frames.
+            if let Some(frame) = peer.doubtful.take()
+                && peer.queue.bytes() == 0
+            {
+                peer.queue.push(Lane::InOrder, frame);
+            }
         }
         // An established connection that still works keeps its streams, and ends once it is idle.
         let is_useless = |other: &Connection| {

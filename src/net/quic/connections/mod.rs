@@ -64,6 +64,9 @@ struct Peer {
     /// Invariant: this is one of `connections`, and is established.
     current: Option<ConnectionHandle>,
     queue: SendQueue,
+    /// A client's last small frame, if its connection was silent. The next connection sends it again: the client would
+    /// otherwise turn to the next member, just as this one can be reached.
+    doubtful: Option<Waiting>,
     /// True once a frame was addressed to a member here. Only such a peer is dialled.
     is_member: bool,
 }
@@ -162,6 +165,9 @@ impl Connections {
             self.keep_connected(address, now, output)?;
         }
         let needs_stream = self.needs_stream(frame, now);
+        let is_doubtful = self.settings.role.is_none()
+            && !needs_stream
+            && self.current(address).is_some_and(|(_, it)| it.is_silent(self.silence(), now));
         let peer = self.peers.get_mut(&address).ok_or(io::ErrorKind::NotConnected)?;
         peer.queue.expire(now);
         let lane = match to {
@@ -172,6 +178,7 @@ impl Connections {
         };
         let frame =
             Waiting { bytes: Bytes::copy_from_slice(frame), needs_stream, ticket, since: now };
+        peer.doubtful = if is_doubtful { Some(frame.clone()) } else { None };
         if !peer.queue.push(lane, frame) {
             return Err(io::ErrorKind::WouldBlock.into());
         }

@@ -20,9 +20,9 @@ fn answers_carry_the_acknowledgements_even_if_both_sides_have_dialled_at_once() 
 }
 
 #[test]
-fn packets_between_members_are_as_large_as_the_network_allows_up_to_a_jumbo_frame() {
+fn packets_are_as_large_as_the_network_allows_up_to_a_jumbo_frame() {
     for (path, is_client, largest) in
-        [(1452, false, 1452), (8952, false, 8952), (65_507, false, 8952), (65_507, true, 1452)]
+        [(1452, false, 1452), (8952, false, 8952), (65_507, false, 8952), (65_507, true, 8952)]
     {
         let mut network = Network { path, ..Network::new() };
         let one = if is_client { network.client(1) } else { network.member(1) };

@@ -83,6 +83,8 @@ struct Network {
     delay: Duration,
     /// The size of the largest datagram.
     path: usize,
+    /// Larger packets are lost.
+    mtu: usize,
     is_cut: bool,
     /// The number of packets that can be in flight. Further ones are lost.
     capacity: usize,
@@ -105,6 +107,7 @@ impl Network {
             now: Instant::now(),
             delay: MILLI,
             path: 1232,
+            mtu: usize::MAX,
             is_cut: false,
             capacity: usize::MAX,
             deaf: None,
@@ -165,7 +168,12 @@ impl Network {
 
     fn inject(&mut self, packet: Packet) {
         self.sent.push(packet.clone());
-        if !self.is_cut && self.deaf != Some(packet.to) && self.in_flight.len() < self.capacity {
+        let fits = packet.bytes.len() <= self.mtu;
+        if fits
+            && !self.is_cut
+            && self.deaf != Some(packet.to)
+            && self.in_flight.len() < self.capacity
+        {
             self.in_flight.insert((self.now + self.delay, self.sent.len()), packet);
         }
     }

@@ -1,6 +1,7 @@
 //! Tests with cuts, delays, and peers that restart or are gone.
 
 use super::*;
+use crate::net::quic::config::{MAX_PACKET, USUAL_PACKET};
 
 /// Sends one frame whose acknowledgement arrives after four seconds, and leaves the network cut. The receiver must
 /// acknowledge `within` this time.
@@ -58,6 +59,20 @@ fn a_member_that_has_restarted_resets_the_connections_of_its_predecessor() {
     // Another role must not give away the token of such a reset.
     network.open(member, Some("n1/acceptor".to_owned()), keys(&[member_key(), writer_key()]));
     assert!(network.time_to_reach(client, member) > SECOND);
+}
+
+#[test]
+fn the_frame_for_which_a_client_dials_again_is_not_lost() {
+    let mut network = Network::new();
+    let (member, client) = (network.member(1), network.client(2));
+    network.time_to_reach(client, member);
+    // The client takes no reset from another role, nor from one with other keys.
+    network.open(member, Some("n1/acceptor".to_owned()), keys(&[member_key(), writer_key()]));
+    network.send(client, member, b"first");
+    network.pass(2 * SECOND);
+    network.send(client, member, b"again");
+    network.pass(20 * MILLI);
+    assert_eq!(network.frames(member), [b"again"]);
 }
 
 #[test]
@@ -232,4 +247,34 @@ fn a_connection_that_is_replaced_and_silent_gives_up_its_frames_before_its_next_
         network.time_to_reach(one, other);
     }
     assert!(lost.is_over());
+}
+
+#[test]
+fn a_handshake_has_no_jumbo_packets() {
+    let mut network = Network { path: MAX_PACKET, ..Network::new() };
+    let (one, other) = (network.member(1), network.member(2));
+    network.time_to_reach(one, other);
+    let largest = |network: &Network| network.sent.iter().map(|packet| packet.bytes.len()).max();
+    assert_eq!(largest(&network), Some(USUAL_PACKET));
+    network.send(one, other, &[7; 30_000]);
+    assert_eq!(largest(&network), Some(MAX_PACKET));
+}
+
+#[test]
+fn packets_shrink_while_the_path_loses_jumbo_packets() {
+    let mut network = Network { path: MAX_PACKET, mtu: USUAL_PACKET, ..Network::new() };
+    let (one, other) = (network.member(1), network.member(2));
+    let mut largest_in_the_end = |mtu, seconds| {
+        network.mtu = mtu;
+        let mut before = 0;
+        for _ in 0..seconds {
+            before = network.sent.len();
+            network.send(one, other, &[7; 30_000]);
+            network.pass(SECOND);
+        }
+        assert_eq!(network.frames(other).len(), seconds);
+        network.sent[before..].iter().map(|packet| packet.bytes.len()).max()
+    };
+    assert_eq!(largest_in_the_end(USUAL_PACKET, 2), Some(USUAL_PACKET));
+    assert_eq!(largest_in_the_end(MAX_PACKET, 65), Some(MAX_PACKET));
 }
