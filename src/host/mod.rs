@@ -27,6 +27,7 @@
 //! | [fire timers](Host::fire_timers) | The actor gets the timers that had expired when the turn began. A leader goes on applying committed commands. | Heartbeats must not wait for the work on snapshots. |
 //! | [catch up](Host::catch_up) | A lagging leader gets the log entries that arrived before it could take them. A leader that serves a lagging peer prepares the next batch of entries. | Readers must see the effect of the new entries, and each batch must be sent before the next is prepared. |
 //! | [advance snapshots](Host::advance_snapshots) | The actor learns of snapshots that were written or fetched. | The actor may then trim its log, and tell the others so. |
+//! | [send pieces](Host::send_pieces) | A leader reads a few pieces of the snapshot files that others fetch. | |
 //! | [poll peers](Host::poll_peers) | The services send their periodic questions and announcements. | Nothing may stay in the outbox, because it would not trigger another turn. |
 //!
 //! The state machine gets a [slice of time](time_slice) in each turn. While a single command or a slow disk blocks a turn,
@@ -232,6 +233,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         self.fire_timers(began)?;
         self.catch_up()?;
         self.advance_snapshots()?;
+        self.send_pieces();
         self.poll_peers()
     }
 
@@ -312,6 +314,16 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 return Ok(());
             }
             self.commit()?;
+        }
+    }
+
+    fn send_pieces(&mut self) {
+        if self.services.owes_pieces() {
+            let view = self.core.view();
+            // Even one slow read could cause an election. The keep-alive repeats the heartbeats meanwhile.
+            self.core.keep_alive.begin_work(view.now);
+            self.services.send_pieces(view, &mut self.outbox);
+            self.core.keep_alive.end_work();
         }
     }
 

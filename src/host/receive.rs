@@ -18,7 +18,6 @@ use crate::paxos::pieces::Piece;
 use crate::paxos::{CommandRef, Message};
 use crate::status::Report;
 use crate::storage::journal::Journal;
-use crate::storage::snapshots::Transfer;
 use crate::wire::Header;
 use crate::wire::datagram::Datagram;
 use crate::wire::gossip::GossipMessage;
@@ -50,15 +49,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 out.reject(from, &report)
             }
             Content::Report(report) => self.services.on_report(from, report, view),
-            // A request for pieces of a snapshot makes this leader read from its disk. Let the keep-alive thread repeat
-            // the leader's heartbeats meanwhile, or a slow read could cause an election.
-            Content::Transfer(ask @ Transfer::Ask { .. }) if view.leader().is_some() => {
-                self.core.keep_alive.begin_work(view.now);
-                self.services.on_transfer(&header, src, ask, view, out);
-                self.core.keep_alive.end_work();
-            }
             Content::Transfer(transfer) => {
-                self.services.on_transfer(&header, src, transfer, view, out);
+                self.services.on_transfer(&header, src, transfer, &self.underway, view, out);
             }
             Content::Gossip(gossip) => self.on_gossip(datagram, from, &gossip)?,
             Content::Handshake(handshake) => {

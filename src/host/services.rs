@@ -158,7 +158,7 @@ impl Services {
             deadline = earlier(deadline, self.divergence().and_then(Divergence::deadline));
             deadline = earlier(deadline, leader.clients.deadline(view));
             deadline = earlier(deadline, leader.readers.deadline(view));
-            deadline = earlier(deadline, leader.snapshots.deadline());
+            deadline = earlier(deadline, leader.snapshots.deadline(view.now));
             deadline = earlier(deadline, leader.answers.deadline(view.now));
             deadline = earlier(deadline, self.replication.deadline());
         }
@@ -243,6 +243,17 @@ impl Services {
         let Some(leader) = &mut self.leader else { return Ok(()) };
         leader.handover.poll(|| leader.snapshots.trouble().is_some(), view, out);
         leader.snapshots.poll(soundness, view, out)
+    }
+
+    /// Returns true if others wait for pieces of a snapshot file.
+    pub(super) fn owes_pieces(&self) -> bool {
+        self.leader.as_ref().is_some_and(|leader| leader.snapshots.snapshotter.owes_pieces())
+    }
+
+    pub(super) fn send_pieces(&mut self, view: View<'_>, out: &mut Outbox) {
+        if let Some(leader) = &mut self.leader {
+            leader.snapshots.send_pieces(view, out);
+        }
     }
 
     /// Sends the periodic messages that are due: requests for hashes of the peers' state machines, a slow follower's report
@@ -348,6 +359,7 @@ impl Services {
         header: &Header,
         src: Id,
         transfer: Transfer,
+        underway: &Underway,
         view: View<'_>,
         out: &mut Outbox,
     ) {
@@ -357,7 +369,7 @@ impl Services {
         }
         let soundness = self.soundness();
         if let Some(leader) = &mut self.leader {
-            leader.snapshots.on_transfer(src, transfer, soundness, view, out);
+            leader.snapshots.on_transfer(src, transfer, soundness, underway, view, out);
         }
     }
 

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
 
@@ -41,6 +41,10 @@ use crate::storage::snapshots::{
     Excerpt, History, ProgressLog, SnapshotError, Snapshotter, Stored, Task, TaskProgress,
     Transfer, Trouble,
 };
+
+/// In each turn of the event loop, a leader reads the pieces that others fetch for at most this time, and at most this many.
+const READING_TIME: Duration = Duration::from_millis(2);
+const PIECES_PER_TURN: usize = 64;
 
 /// Writes, fetches and serves the snapshots of one member. The default value has no directory to write to, so its
 /// snapshots never become durable.
@@ -74,8 +78,8 @@ impl Snapshots {
         Snapshots { snapshotter: snapshotter.after(last), chain, ..Snapshots::default() }
     }
 
-    pub fn deadline(&self) -> Option<Instant> {
-        self.snapshotter.deadline()
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        if self.snapshotter.owes_pieces() { Some(now) } else { self.snapshotter.deadline() }
     }
 
     /// Returns the snapshot task that is currently failing, if any, such as a write or a fetch.
@@ -338,9 +342,11 @@ impl Snapshots {
         from: Id,
         transfer: Transfer,
         state: Soundness,
+        underway: &Underway,
         view: View<'_>,
         out: &mut Outbox,
     ) {
+        let takes_part = view.is_admitted && state.diverged_at().is_none();
         match (Party::of(from), transfer) {
             // A backup must not contain a state that has diverged from the peers', or may have diverged.
             (Party::Client, Transfer::Want(_)) if !state.covers(view.end()) => {
@@ -355,16 +361,32 @@ impl Snapshots {
                     out.send(from, Parcel::Transfer(answer));
                 }
             }
-            (Party::Client, transfer @ Transfer::Ask { .. }) | (Party::Leader(_), transfer) => {
-                if !view.is_admitted || state.diverged_at().is_some() {
-                    return;
-                }
-                let answers = self.snapshotter.hear(from, transfer, view.end());
-                for answer in self.ok_or_warn(answers, view).unwrap_or_default() {
-                    out.send(from, Parcel::Transfer(answer));
+            (Party::Client, Transfer::Ask { .. }) | (Party::Leader(_), _) if !takes_part => {}
+            (Party::Client | Party::Leader(_), Transfer::Ask { until, at, pieces }) => {
+                let is_under_way = |at| underway.has_piece(from, until, at);
+                if let Some(gone) = self.snapshotter.on_ask(from, until, (at, pieces), is_under_way)
+                {
+                    out.send(from, Parcel::Transfer(gone));
                 }
             }
+            (Party::Leader(_), transfer) => {
+                let heard = self.snapshotter.hear(from, transfer, view.end());
+                self.ok_or_warn(heard, view);
+            }
             (sender, transfer) => out.reject(sender, &transfer),
+        }
+    }
+
+    /// Sends some of the pieces that others have asked for. The rest wait for the next turns.
+    pub fn send_pieces(&mut self, view: View<'_>, out: &mut Outbox) {
+        let end = view.environment.now() + READING_TIME;
+        for _ in 0..PIECES_PER_TURN {
+            if let Some((to, piece)) = self.snapshotter.next_piece() {
+                out.send(to, Parcel::Transfer(piece));
+            }
+            if !self.snapshotter.owes_pieces() || view.environment.now() >= end {
+                return;
+            }
         }
     }
 

@@ -16,6 +16,7 @@ use super::replication::Replication;
 use super::snapshots::Snapshots;
 use super::stop::Stop;
 use super::submitter::Submitter;
+use super::underway::Underway;
 use super::view::{Soundness, View};
 use crate::config::ClusterConfig;
 use crate::membership::party::Party;
@@ -305,13 +306,13 @@ fn snapshots_give_no_backup_of_a_state_that_is_in_doubt_or_differs() {
     let mut bench = Bench::primary(Sum::<1>::default());
     bench.step(Input::Message(client(), Message::Request(command(1))));
     bench.step(Input::Timer(Timer::Propose));
-    let answer =
-        |state, below| {
-            let want = Transfer::Want(Instance(below));
-            parcels(bench.call(|view, out| {
-                Snapshots::default().on_transfer(client(), want, state, view, out)
-            }))
-        };
+    let answer = |state, below| {
+        let want = Transfer::Want(Instance(below));
+        let underway = Underway::default();
+        parcels(bench.call(|view, out| {
+            Snapshots::default().on_transfer(client(), want, state, &underway, view, out)
+        }))
+    };
     assert_eq!(answer(Soundness::Sound, 2), [Parcel::Transfer(Transfer::Behind(Instance(1)))]);
     assert_eq!(answer(Soundness::Unresolved(Instance(0)), 2), [Parcel::Transfer(Transfer::Soon)]);
     let refusal = answer(Soundness::Diverged(Instance(0)), 0);

@@ -245,6 +245,11 @@ impl Underway {
         self.routes.contains_key(&to)
     }
 
+    /// Returns true if the piece at this offset of the snapshot that ends at `until` is under way to `to`.
+    pub(super) fn has_piece(&self, to: Id, until: Instance, at: u64) -> bool {
+        self.routes.get(&to).is_some_and(|route| route.find(Cargo::Snapshot(until), at).is_some())
+    }
+
     /// Returns true if it is worth waiting for the vote of `acceptor` on `batch`: the batch is under way to the acceptor,
     /// and the acceptor has not stopped voting.
     pub fn is_vote_near(&self, acceptor: Id, epoch: u32, batch: &Batch, now: Instant) -> bool {

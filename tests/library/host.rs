@@ -468,7 +468,7 @@ fn a_follower_knows_the_decrees_after_a_fetched_snapshot_at_once() {
     let known = |peers: &Peers| peers.leader().learner().first_unchosen();
     assert_eq!(known(&peers), Instance(0));
     let ask = Transfer::Ask { until: Instance(5), at: 0, pieces: 1 };
-    let pieces = other.hear(leader(0).id().unwrap(), ask, Instance(5)).unwrap();
+    let pieces = super::snapshots::answers(&mut other, leader(0).id().unwrap(), ask);
     for transfer in other.offer(Instance(5)).into_iter().chain(pieces) {
         let bytes = encode_one(header, &transfer).unwrap();
         peers.turn(vec![received(bytes)]);

@@ -90,6 +90,17 @@ fn a_leader() -> Id {
     Party::Leader(LeaderId(2)).id().unwrap()
 }
 
+/// Returns all that a leader sends in answer to a message about a transfer.
+pub(super) fn answers(giver: &mut Snapshotter, from: Id, question: Transfer) -> Vec<Transfer> {
+    let Transfer::Ask { until, at, pieces } = question else {
+        giver.hear(from, question, Instance(3)).unwrap();
+        return Vec::new();
+    };
+    let gone = giver.on_ask(from, until, (at, pieces), |_| false);
+    let pieces = std::iter::from_fn(|| giver.next_piece()).map(|(_, piece)| piece);
+    gone.into_iter().chain(pieces).collect()
+}
+
 fn put(shelf: &SnapshotDir, stored: &Stored) {
     shelf.put(stored, None).unwrap();
 }
@@ -120,7 +131,7 @@ fn a_snapshot_is_read_from_a_real_disk() {
     assert_eq!(shelf.last().unwrap().unwrap().snapshot, stored.snapshot);
     let Some(Transfer::Offer { until, bytes }) = snapshotter.offer(Instance(40)) else { panic!() };
     let ask = Transfer::Ask { until, at: bytes - 7, pieces: 9 };
-    let last = snapshotter.hear(a_leader(), ask, until).unwrap();
+    let last = answers(&mut snapshotter, a_leader(), ask);
     assert!(matches!(&last[..], [Transfer::Piece { bytes, .. }] if bytes.len() == 7), "{last:?}");
 }
 
@@ -175,7 +186,7 @@ fn a_snapshot_that_cannot_be_written_is_tried_again() {
 fn fetch(giver: &mut Snapshotter, taker: &mut Snapshotter, mut meanwhile: impl FnMut()) -> Stored {
     for _ in 0..1000 {
         if let Some((_, question)) = taker.next_question(Instance(3)).unwrap() {
-            for answer in giver.hear(a_leader(), question, Instance(3)).unwrap() {
+            for answer in answers(giver, a_leader(), question) {
                 taker.hear(Id::from(0), answer, Instance(3)).unwrap();
             }
         }
@@ -213,7 +224,7 @@ fn a_fetch_that_has_ended_does_not_cost_another_one_its_file() {
     let mut giver = Snapshotter::new(from.shelf.clone());
     put(&from.shelf, &stored(5, 100));
     let ask = Transfer::Ask { until: Instance(5), at: 0, pieces: 1 };
-    giver.hear(a_leader(), ask, Instance(3)).unwrap();
+    answers(&mut giver, a_leader(), ask);
     from.clock.pass(Duration::from_secs(1));
 
     let wanted = stored(10, 500_000);
@@ -237,8 +248,8 @@ fn a_leader_that_is_told_that_its_file_is_gone_takes_the_next_offer_at_once() {
         put(&from.shelf, &stored(until, 100));
     }
     let (_, question) = taker.next_question(Instance(3)).unwrap().unwrap();
-    let answers = giver.hear(a_leader(), question, Instance(3)).unwrap();
-    for answer in answers.into_iter().chain(giver.offer(Instance(30))) {
+    let gone = answers(&mut giver, a_leader(), question);
+    for answer in gone.into_iter().chain(giver.offer(Instance(30))) {
         taker.hear(Id::from(0), answer, Instance(3)).unwrap();
     }
     assert_eq!(fetch(&mut giver, &mut taker, || ()).snapshot.until, Instance(30));
@@ -363,7 +374,7 @@ impl Pair {
                     assert_eq!(self.taker.progress().unwrap().task, Task::Fetch);
                 }
                 attempts.fetches += usize::from(matches!(question, Transfer::Ask { at: 0, .. }));
-                for piece in self.giver.hear(a_leader(), question, known).unwrap() {
+                for piece in answers(&mut self.giver, a_leader(), question) {
                     self.taker.hear(Id::from(0), piece, known).unwrap();
                 }
             }
@@ -391,6 +402,19 @@ fn a_failed_restore_keeps_its_file_and_backs_off() {
     let attempts = pair.run(30);
     assert!(attempts.is_restored && attempts.fetches == 0, "{attempts:?}");
     assert_eq!(pair.taker.trouble(), None);
+}
+
+#[test]
+fn a_fetched_file_gives_way_to_a_later_one_only_after_its_second_restore_has_failed() {
+    let mut pair = Pair::new();
+    pair.is_full.store(true, Ordering::Relaxed);
+    let takes_later_offer = [1, 2].map(|seconds| {
+        assert_eq!(pair.run(seconds).failures, 1);
+        let offer = Transfer::Offer { until: Instance(20), bytes: PIECE };
+        pair.taker.hear(Id::from(0), offer, Instance(3)).unwrap();
+        pair.taker.fetch_mut().is_some()
+    });
+    assert_eq!(takes_later_offer, [false, true]);
 }
 
 #[test]
@@ -514,6 +538,47 @@ fn a_fetch_asks_for_ever_more_pieces_though_the_round_trip_is_long() {
             assert!(now - began < 12 * round_trip, "only {pieces} pieces at {round_trip:?}");
         }
     }
+}
+
+#[test]
+fn after_a_timeout_a_fetch_by_quic_asks_for_all_its_gaps_at_once() {
+    let began = Instant::now();
+    let mut fetch = fetch_of(8, began);
+    fetch.on_quic();
+    let ask = |piece, pieces| Transfer::Ask { until: Instance(9), at: piece * PIECE, pieces };
+    assert_eq!(fetch.next_question(began), Some(ask(0, 8)));
+    for piece in [1, 4, 6] {
+        fetch.add(piece * PIECE, &[0; PIECE as usize], began).unwrap();
+    }
+    assert_eq!(fetch.next_question(began), None);
+    let now = fetch.due();
+    let is_due = |fetch: &Fetch| fetch.due() <= now;
+    let questions = std::iter::from_fn(|| is_due(&fetch).then(|| fetch.next_question(now))?);
+    assert_eq!(questions.collect::<Vec<_>>(), [ask(0, 1), ask(2, 2), ask(5, 1), ask(7, 1)]);
+}
+
+#[test]
+fn receivers_take_turns_and_no_piece_is_read_that_waits_already_or_is_under_way() {
+    let Machine { shelf, .. } = machine();
+    put(&shelf, &stored(10, 100_000));
+    let mut giver = Snapshotter::new(shelf);
+    let [one, other] = [1, 2].map(|number| Party::Leader(LeaderId(number)).id().unwrap());
+    for (by, pieces) in [(one, 3), (one, 4), (other, 3)] {
+        assert_eq!(giver.on_ask(by, Instance(10), (0, pieces), |at| at == PIECE), None);
+    }
+    let read = std::iter::from_fn(|| match giver.next_piece()? {
+        (to, Transfer::Piece { at, .. }) => Some((to, at / PIECE)),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(read.collect::<Vec<_>>(), [(one, 0), (other, 0), (one, 2), (other, 2), (one, 3)]);
+}
+
+#[test]
+fn a_deleted_file_is_not_gone_while_its_pieces_are_under_way() {
+    let mut giver = Snapshotter::new(machine().shelf);
+    let mut answer =
+        |is_under_way| giver.on_ask(a_leader(), Instance(10), (0, 1), |_| is_under_way);
+    assert_eq!([answer(true), answer(false)], [None, Some(Transfer::Behind(Instance(10)))]);
 }
 
 /// The link takes a second for a piece, and loses nothing. Each needless request delays all later pieces.
@@ -703,7 +768,7 @@ impl Gate {
             *RESTORED.lock().unwrap() = Some(gate.clone());
             snapshotter.hear(Id::from(0), giver.offer(Instance(5)).unwrap(), Instance(3)).unwrap();
             let (_, question) = snapshotter.next_question(Instance(3)).unwrap().unwrap();
-            for answer in giver.hear(a_leader(), question, Instance(3)).unwrap() {
+            for answer in answers(&mut giver, a_leader(), question) {
                 snapshotter.hear(Id::from(0), answer, Instance(3)).unwrap();
             }
             assert!(snapshotter.next_question(Instance(3)).unwrap().is_none());
@@ -770,7 +835,7 @@ fn backups_are_kept_only_while_clients_fetch_them() {
         assert_eq!(want(), Transfer::Soon);
         let Transfer::Offer { bytes, .. } = want() else { panic!() };
         let ask = Transfer::Ask { until: Instance(until), at: 0, pieces: 1 };
-        let pieces = snapshotter.hear(Id::from(2), ask, Instance(until)).unwrap();
+        let pieces = answers(&mut snapshotter, Id::from(2), ask);
         assert!(
             matches!(&pieces[..], [Transfer::Piece { bytes: it, .. }] if it.len() as u64 == bytes)
         );
@@ -781,7 +846,7 @@ fn backups_are_kept_only_while_clients_fetch_them() {
     let fetch_both = |snapshotter: &mut Snapshotter| {
         [18, 19].map(Instance).map(|until| {
             let ask = Transfer::Ask { until, at: 0, pieces: 1 };
-            snapshotter.hear(Id::from(3), ask, until).unwrap().len()
+            answers(snapshotter, Id::from(3), ask).len()
         })
     };
     assert_eq!(fetch_both(&mut snapshotter), [1, 1]);
@@ -805,12 +870,15 @@ fn a_leader_gets_the_snapshot_and_a_client_the_backup_of_one_instance() {
     let until = Instance(10);
     put(&shelf, &stored(10, 100));
     let mut snapshotter = Snapshotter::new(shelf);
-    let fetch = |snapshotter: &mut Snapshotter, by: Id| {
-        let pieces = snapshotter.hear(by, Transfer::Ask { until, at: 0, pieces: 1 }, until);
-        match pieces.unwrap().pop()? {
-            Transfer::Piece { bytes, .. } => Some(bytes),
-            other => panic!("{other:?}"),
-        }
+    let fetch = |snapshotter: &mut Snapshotter, by: Id| match answers(
+        snapshotter,
+        by,
+        Transfer::Ask { until, at: 0, pieces: 1 },
+    )
+    .pop()?
+    {
+        Transfer::Piece { bytes, .. } => Some(bytes),
+        other => panic!("{other:?}"),
     };
     let client = Id::from(2);
     assert_eq!(fetch(&mut snapshotter, client), None, "there is no backup yet");
@@ -895,8 +963,8 @@ proptest! {
             }
             if let Some((whom, question)) = taker.next_question(Instance(3)).unwrap() {
                 let giver = if whom == Id::from(0) { &mut one } else { &mut two };
-                let answers = giver.hear(a_leader(), question, Instance(50)).unwrap();
-                for answer in answers.into_iter().filter(|_| arrives()) {
+                let pieces = answers(giver, a_leader(), question);
+                for answer in pieces.into_iter().filter(|_| arrives()) {
                     taker.hear(whom, answer, Instance(3)).unwrap();
                 }
             }

@@ -371,19 +371,46 @@ fn a_follower_does_not_wait_for_a_relay_that_has_no_room_for_the_log() {
     assert!(cluster.leader(1).learner().backlog_end() < end, "it has waited for the relay");
 }
 
+/// Lets the first member write a backup. Returns the first instance after it.
+fn begin_backup(cluster: &mut Script) -> Instance {
+    let offer = |_| match cluster.exchange(0, &Transfer::Want(Instance(1)))[..] {
+        [Transfer::Offer { until, .. }] => Some(until),
+        _ => None,
+    };
+    (0..100).find_map(offer).expect("no backup is offered")
+}
+
+/// A piece takes 24 ms to read, and the client asks for all 40 three times.
+#[test]
+fn a_primary_serves_between_the_pieces_of_a_backup_from_a_slow_disk() {
+    let mut cluster = Script::new(members(3));
+    cluster.elect(0);
+    for key in 0..20 {
+        let put = KvCommand::Put { key: vec![key], value: vec![7; 32_000] };
+        assert!(cluster.ask(&put.encode().unwrap()).is_some());
+    }
+    let until = begin_backup(&mut cluster);
+    cluster.members[0].roles[0].disk.snapshots_take(3 * MILLI / 2);
+    for _ in 0..3 {
+        cluster.send(0, &Transfer::Ask { until, at: 0, pieces: 40 });
+    }
+    cluster.pass(10 * MILLI);
+    let took = cluster.put();
+    assert!((24 * MILLI..200 * MILLI).contains(&took), "{took:?}");
+    cluster.pass(4 * SECOND);
+    let pieces = cluster.answers::<Transfer>().len();
+    assert!((40..45).contains(&pieces), "{pieces} pieces");
+}
+
 #[test]
 fn a_backup_from_a_slow_disk_does_not_depose_the_primary() {
     let mut cluster = Script::new(members(3));
     cluster.elect(0);
     put_bytes(&mut cluster, 20_000);
-    let offer =
-        (0..100).find_map(|_| match cluster.exchange(0, &Transfer::Want(Instance(1)))[..] {
-            [Transfer::Offer { until, .. }] => Some(until),
-            _ => None,
-        });
+    let until = begin_backup(&mut cluster);
     let elections = cluster.elections().len();
     cluster.members[0].roles[0].disk.snapshots_take(50 * MILLI);
-    cluster.send(0, &Transfer::Ask { until: offer.unwrap(), at: 0, pieces: 4 });
+    cluster.send(0, &Transfer::Ask { until, at: 0, pieces: 4 });
     cluster.pass(100 * MILLI);
     let busy_until = cluster.members[0].roles[0].clock.elapsed();
     assert!(busy_until > cluster.now() + SECOND / 2, "the read is quick");

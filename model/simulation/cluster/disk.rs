@@ -523,6 +523,12 @@ impl Folder for Disk {
         Ok(if is_cut { without_last_unit(bytes) } else { bytes.clone() })
     }
 
+    fn length(&self, name: &str) -> io::Result<u64> {
+        let state = &mut *locked(&self.state);
+        let file = state.named(name)?;
+        Ok(state.contents(file)?.cached.len() as u64)
+    }
+
     fn read_part(&self, name: &str, from: u64, most: usize) -> io::Result<Vec<u8>> {
         let state = &mut *locked(&self.state);
         // Only other leaders and clients read files in pieces of this size.

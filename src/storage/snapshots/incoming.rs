@@ -11,7 +11,6 @@ use super::progress::{Progress, Task, TaskProgress, Trouble};
 use super::snapshot_dir::{Form, SnapshotDir, SnapshotError, Stored};
 use super::transfer::{Fetch, LONGEST_WAIT, Transfer};
 use crate::env::buggify::{Buggify, Limit, Site};
-use crate::membership::party::Party;
 use crate::paxos::{Instance, RestoreError};
 
 /// The pause after a restore has failed. It doubles with each further failure, up to [`MAX_RESTORE_PAUSE`].
@@ -48,8 +47,12 @@ impl Setbacks {
         written
     }
 
+    fn failed_restores(&self) -> u32 {
+        self.restore.as_ref().map_or(0, |trouble| trouble.failures)
+    }
+
     fn on_failed_restore(&mut self, error: &SnapshotError, now: Instant, buggify: Buggify) {
-        let earlier = self.restore.as_ref().map_or(0, |trouble| trouble.failures);
+        let earlier = self.failed_restores();
         let first_pause = match error {
             SnapshotError::Damaged => FIRST_DAMAGE_PAUSE,
             _ => buggify.limit(FIRST_RESTORE_PAUSE),
@@ -87,20 +90,9 @@ pub(super) struct Fetched {
 }
 
 impl Snapshotter {
-    /// Handles a message from another leader, or from a client that makes a backup, and returns the answers.
-    pub fn hear(
-        &mut self,
-        from: Id,
-        transfer: Transfer,
-        known: Instance,
-    ) -> io::Result<Vec<Transfer>> {
-        if let Transfer::Ask { until, at, pieces } = transfer {
-            let pieces = self.pieces(from, until, at, pieces);
-            // Otherwise the other leader would ask for seconds, before it takes the offer of a later snapshot.
-            let is_gone = pieces.is_empty() && Party::of(from) != Party::Client;
-            return Ok(if is_gone { vec![Transfer::Behind(until)] } else { pieces });
-        }
-        let Some(dir) = &self.dir else { return Ok(Vec::new()) };
+    /// Handles a message from another leader that is not a request for pieces.
+    pub fn hear(&mut self, from: Id, transfer: Transfer, known: Instance) -> io::Result<()> {
+        let Some(dir) = &self.dir else { return Ok(()) };
         let now = dir.environment().now();
         match (transfer, &mut self.incoming) {
             (Transfer::Piece { until, at, bytes }, Some(Incoming::Fetch(fetch)))
@@ -122,12 +114,15 @@ impl Snapshotter {
                     Some(Incoming::Fetch(fetch)) if fetch.gives_way_to(from, now) => {
                         dir.remove(Form::Fetched, fetch.until());
                     }
-                    // A later state saves the increments in between, and may not have what the machine refuses.
-                    Some(Incoming::Waiting { file, .. }) if until > file.until => {
+                    // A later state saves the increments in between, and may not have what the machine refuses. But a
+                    // second attempt costs less than another fetch.
+                    Some(Incoming::Waiting { file, .. })
+                        if until > file.until && self.setbacks.failed_restores() > 1 =>
+                    {
                         dir.remove(Form::Fetched, file.until);
                     }
-                    Some(_) => return Ok(Vec::new()),
-                    None if self.setbacks.rests_until > Some(now) => return Ok(Vec::new()),
+                    Some(_) => return Ok(()),
+                    None if self.setbacks.rests_until > Some(now) => return Ok(()),
                     None => {}
                 }
                 let former = self.incoming.take();
@@ -146,7 +141,7 @@ impl Snapshotter {
             }
             _ => {}
         }
-        Ok(Vec::new())
+        Ok(())
     }
 
     /// Returns the fetch that is under way.

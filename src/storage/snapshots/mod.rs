@@ -28,6 +28,7 @@ mod history;
 mod incoming;
 mod increment;
 mod origin;
+mod outgoing;
 mod progress;
 mod snapshot_dir;
 mod transfer;
@@ -35,8 +36,6 @@ mod transfer;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-
-use stateright::actor::Id;
 
 use self::background::Background;
 use self::backups::Backup;
@@ -51,6 +50,7 @@ use self::incoming::{Incoming, Setbacks};
 #[cfg(feature = "full")]
 pub use self::increment::PREFIX as INCREMENT_PREFIX;
 pub use self::origin::Origin;
+use self::outgoing::Outgoing;
 pub use self::progress::{ProgressLog, Task, TaskProgress, Trouble};
 use self::snapshot_dir::Form;
 pub use self::snapshot_dir::{
@@ -59,11 +59,9 @@ pub use self::snapshot_dir::{
 #[cfg(feature = "full")]
 pub use self::transfer::PIECE;
 pub use self::transfer::{Fetch, Transfer};
-use self::transfer::{MOST, PIECE_SIZE};
 use super::history_hash::Chain;
 use crate::env::buggify::{Limit, Site};
 use crate::env::histogram::Histogram;
-use crate::membership::party::Party;
 use crate::paxos::spans::Spans;
 use crate::paxos::{Block, Instance, Invariants, Snapshot, holds};
 
@@ -93,6 +91,7 @@ pub struct Snapshotter {
     trouble: Option<Trouble>,
     incoming: Option<Incoming>,
     setbacks: Setbacks,
+    outgoing: Outgoing,
     /// The snapshots for backups, oldest first.
     backups: Vec<Backup>,
 }
@@ -246,35 +245,11 @@ impl Snapshotter {
         Some(Transfer::Offer { until, bytes })
     }
 
-    /// Reads the pieces of a snapshot file that another leader or a client has requested.
-    ///
-    /// A backup names its [origin], so its bytes differ from those of the snapshot at the same instance. Clients get only
-    /// the one, and leaders only the other.
-    fn pieces(&mut self, to: Id, until: Instance, at: u64, pieces: u32) -> Vec<Transfer> {
-        let Some(dir) = &self.dir else { return Vec::new() };
-        let (form, mut backup) = if Party::of(to) == Party::Client {
-            let is_ready = |backup: &&mut Backup| backup.until == until && backup.writing.is_none();
-            let Some(backup) = self.backups.iter_mut().find(is_ready) else { return Vec::new() };
-            (Form::Backup, Some(backup))
-        } else {
-            (Form::Complete, None)
-        };
-        let size = dir.buggify().limit(PIECE_SIZE);
-        let piece = |number: u32| {
-            let at = at.saturating_add(u64::from(number) * size);
-            let bytes = dir.read_part(form, until, (at, size)).ok()?;
-            if let Some(backup) = &mut backup {
-                backup.is_sent |= (bytes.len() as u64) < size;
-            }
-            (!bytes.is_empty()).then_some(Transfer::Piece { until, at, bytes })
-        };
-        (0..pieces.min(MOST)).map_while(piece).collect()
-    }
-
     pub fn invariants(&self) -> Invariants {
         holds(self.history.is_none() || self.next.is_some(), "a history waits for no snapshot")?;
         self.compaction.invariants()?;
         self.invariants_of_backups()?;
+        self.outgoing.invariants()?;
         match &self.incoming {
             Some(Incoming::Fetch(fetch)) => fetch.invariants(),
             _ => Ok(()),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
@@ -23,7 +24,7 @@ pub const MOST: u32 = 64;
 /// The number of pieces that may be under way by QUIC: at the start, and at most. The latter fills a link of 400 Mbit/s at
 /// a round trip of 80 ms.
 const MIN_PIECES: usize = 8;
-const MAX_PIECES: usize = 256;
+pub(super) const MAX_PIECES: usize = 256;
 
 /// The shortest time to wait for an answer. The waiting time doubles after each request without an answer.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
@@ -41,7 +42,7 @@ const CHEAP_BYTES: u64 = 1 << 20;
 
 /// A message about a snapshot file, between two leaders, or between a leader and a client that makes a backup.
 ///
-/// The leader that has the file keeps no state about a transfer, because the receiver asks for each piece. If two
+/// The leader that has the file keeps no lasting state about a transfer: the receiver asks for each piece. If two
 /// leaders have a snapshot file for the same instance, these files are equal, and each ends with a digest. The pieces
 /// of a snapshot can come from any leader, and an interrupted transfer can continue where it stopped. The files of a
 /// state machine on disk may differ. The digest then refuses a mixture, and the transfer begins again.
@@ -138,6 +139,8 @@ pub struct Fetch {
     beyond: BTreeSet<u64>,
     /// The offset at which the requested pieces end.
     asked: u64,
+    /// The offset of the next gap to ask for again, after a timeout.
+    next_gap: Option<u64>,
     /// The number of pieces in the last request.
     pieces: u32,
     /// It is measured only without QUIC, where a timeout halves the next request.
@@ -173,6 +176,7 @@ impl Fetch {
             at,
             beyond,
             asked,
+            next_gap: None,
             pieces: 1,
             piece_size: PIECE,
             round_trip: RoundTrip::default(),
@@ -342,24 +346,36 @@ impl Fetch {
         Some(Transfer::Ask { until: self.until, at: self.at, pieces: self.pieces })
     }
 
-    /// Asks for the first gap again if nothing has come for too long, or else for more if a quarter of the window is free.
+    /// Asks for each gap again if nothing has come for too long, or else for more if a quarter of the window is free.
     fn next_question_by_quic(&mut self, window: u64, now: Instant) -> Option<Transfer> {
-        let is_waiting = self.at < self.asked;
-        let (from, until) = if self.is_whole() {
+        if self.is_whole() {
             return None;
-        } else if is_waiting && now >= self.due {
+        }
+        let mut gap = self.next_gap.take().and_then(|from| self.gap_from(from));
+        if gap.is_none() && self.at < self.asked && now >= self.due {
             self.wait = (self.wait * 2).min(LONGEST_WAIT);
-            (self.at, self.beyond.first().copied().unwrap_or(self.asked))
+            gap = self.gap_from(self.at);
+        }
+        let wanted = if let Some(gap) = gap {
+            self.next_gap = self.gap_from(gap.end).map(|next| next.start);
+            gap
         } else {
             let window_end = self.at + window * self.piece_size;
             if self.asked >= self.bytes || window_end < self.asked + window / 4 * self.piece_size {
                 return None;
             }
-            (self.asked, window_end)
+            self.asked..window_end
         };
-        self.pieces = ((until - from) / self.piece_size).min(MOST.into()) as u32;
-        self.asked = self.asked.max(from + u64::from(self.pieces) * self.piece_size);
-        self.due = now + self.wait;
-        Some(Transfer::Ask { until: self.until, at: from, pieces: self.pieces })
+        self.pieces = ((wanted.end - wanted.start) / self.piece_size).min(MOST.into()) as u32;
+        self.asked = self.asked.max(wanted.start + u64::from(self.pieces) * self.piece_size);
+        self.due = if self.next_gap.is_some() { now } else { now + self.wait };
+        Some(Transfer::Ask { until: self.until, at: wanted.start, pieces: self.pieces })
+    }
+
+    /// Returns the first run of pieces from this offset on that were asked for, and have not arrived.
+    fn gap_from(&self, from: u64) -> Option<Range<u64>> {
+        let asked = from.max(self.at)..self.asked.min(self.bytes);
+        let start = asked.step_by(self.piece_size as usize).find(|at| !self.beyond.contains(at))?;
+        Some(start..self.beyond.range(start..).next().copied().unwrap_or(self.asked))
     }
 }
