@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::bench::*;
 use crate::machine::Ledger;
 use crate::machine::kv::{KvCommand, KvStore};
+use crate::paxos::limits::Capacities;
 use crate::paxos::*;
 use crate::tests::machines::Rows;
 
@@ -247,4 +248,24 @@ fn a_command_has_a_maximum_size() {
         [(client(0), refused(0, Refusal::TooLarge))]
     );
     assert_eq!(bench.hear(client(0), request(limits::MAX_COMMAND)).len(), 3, "it is proposed");
+}
+
+/// A primary answers with all decrees of a request, up to its limit, and these delay its other messages.
+#[test]
+fn an_acceptor_with_gaps_does_not_ask_for_a_long_run_of_its_own_votes() {
+    let asked = |gaps: &[u64], end: u64| {
+        let mut voter = Bench::acceptor(Limits { missed: 2, ..Limits::default() });
+        for at in (0..end).filter(|at| !gaps.contains(at)) {
+            voter.hear(leader(0), accept(ballot(1, 0), at, decree(at)));
+        }
+        let sent = voter.hear(leader(0), heartbeat(ballot(1, 0), end));
+        let requests = sent.into_iter().filter_map(|(_, message)| match message {
+            Message::CatchUp { from, until } => Some((from.0, until.0)),
+            _ => None,
+        });
+        requests.collect::<Vec<_>>()
+    };
+    assert_eq!(asked(&[0, 100, 102, 110, 290], 300), [(0, 1), (100, 111)]);
+    let scanned = Capacities::default().scanned_votes as u64;
+    assert_eq!(asked(&[7], scanned + 100), [(7, 8)]);
 }
