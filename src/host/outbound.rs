@@ -23,13 +23,16 @@ use crate::net::udp::{Network, Transport};
 use crate::paxos::{Invariants, Timer};
 use crate::storage::journal::{Journal, JournalStats};
 use crate::wire::datagram::Datagram;
-use crate::wire::{Frame, Framed, Header, WireError, encode_one};
+use crate::wire::{Frame, Framed, Header, Width, WireError, encode_one};
 
 /// How long the socket's statistics are cached. On a machine with many sockets, reading them takes milliseconds.
 const NETWORK_CACHE_TIME: Duration = Duration::from_secs(1);
 
 /// The queue of outgoing messages keeps memory for this many messages, and frees the rest after a burst.
 const KEPT_CAPACITY: usize = 1024;
+
+/// So many messages with log entries for one peer are a burst, as after an election.
+const BURST: usize = 32;
 
 #[derive(Debug)]
 pub struct Outbound<T, J> {
@@ -178,13 +181,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         messages.sort_by_key(|(to, _)| *to);
         for bundle in messages.chunk_by(|one, next| one.0 == next.0) {
             let Some(&(to, _)) = bundle.first() else { continue };
-            let mut datagram = self.max_datagram();
-            if framing.underway.is_by_quic(to) {
-                // QUIC sends a larger frame in a stream, even where packets are larger. A heartbeat in that frame could
-                // then wait behind bulk data.
-                datagram = datagram.min(USUAL_PACKET);
-            }
-            let max_bytes = framing.wide_clients.width(to).bytes(datagram);
+            let max_bytes = self.max_frame(to, bundle.len(), framing);
             let mut frame = Frame::new(self.header(to, framing, view), max_bytes);
             for (_, message) in bundle {
                 if let Some(full) = frame.push(message).transpose() {
@@ -197,6 +194,21 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         }
         messages.clear();
         messages.shrink_to(KEPT_CAPACITY);
+    }
+
+    /// Returns the size up to which a frame takes further messages, if this many are sent to `to` together.
+    fn max_frame(&self, to: Id, messages: usize, framing: Framing<'_>) -> usize {
+        let width = framing.wide_clients.width(to);
+        if !framing.underway.is_by_quic(to) {
+            return width.bytes(self.max_datagram());
+        }
+        // QUIC sends a larger frame in a stream, even where packets are larger. A heartbeat in that frame could then wait
+        // behind bulk data.
+        let datagram = self.max_datagram().min(USUAL_PACKET);
+        // QUIC repeats only what is in a stream. If it lost a frame of a burst, the repair would wait behind all others.
+        // Heartbeats have frames of their own beside log entries.
+        let is_burst = messages >= BURST && framing.underway.ticket(to).is_some();
+        if is_burst { Width::Wide } else { width }.bytes(datagram)
     }
 
     fn send_frame(

@@ -193,6 +193,29 @@ fn assert_catches_up(cluster: &mut Script) {
     assert!((needed..needed * 7 / 5).contains(&bytes), "{bytes} bytes");
 }
 
+/// The new primary proposes every tenth command again, and learns the others from the promises. The queue of its link is
+/// too short for a burst.
+#[test]
+fn a_log_that_a_new_primary_has_learned_in_tiny_parts_reaches_the_followers_in_few_bytes() {
+    const COMMANDS: u64 = 3000;
+    let bytes_for_each_command = |delay: u32| {
+        let mut settings = Settings { past: COMMANDS, ..with_uplink(14, 2 * MILLI) };
+        settings.network.delay = delay * MILLI;
+        for machine in &mut settings.machines[1..] {
+            machine.vote_gap = 10;
+        }
+        let mut cluster = Script::new(settings);
+        let has_log = |cluster: &Script, member: usize| {
+            let leader = cluster.members[member].leader();
+            leader.is_some_and(|leader| leader.learner().first_unchosen().0 >= COMMANDS)
+        };
+        cluster.until(|cluster| (0..3).all(|member| has_log(cluster, member)));
+        cluster.statistics.bytes_between_members / COMMANDS
+    };
+    let bytes = [5, 15, 25].map(bytes_for_each_command);
+    assert!(bytes.iter().sum::<u64>() < 3 * 490, "{bytes:?}");
+}
+
 #[test]
 fn a_member_that_was_down_waits_for_no_round_trip_after_each_answer() {
     let mut cluster = with_missed_log(Duration::ZERO);

@@ -277,8 +277,8 @@ impl References {
     }
 
     /// Decides how to send a commit notification (`Chosen`) to a follower. Delays the notification if this leader has
-    /// itself proposed the entries, and has not told the follower about them before.
-    fn route_chosen(&mut self, to: Id, batch: Batch, shared: &Shared) -> Route {
+    /// itself proposed the entries, and has not told the follower about them before, or if they continue delayed ones.
+    fn route_chosen(&mut self, to: Id, mut batch: Batch, shared: &Shared) -> Route {
         let Some(follower) = self.followers.iter_mut().find(|it| it.id == to) else {
             return Route::Whole;
         };
@@ -289,7 +289,12 @@ impl References {
         // this leader's ballot would then make the follower learn the wrong ones.
         let proposed = shared.lock().proposals.get(Reference::of(self.epoch, &batch));
         if proposed.as_ref() != Some(&batch) {
-            return Route::Whole;
+            if follower.waiting.is_empty() || batch.first != follower.end {
+                return Route::Whole;
+            }
+            // A new primary learns many entries from promises, in tiny batches. A frame for each would fill a slow link.
+            // No acceptor votes under this ballot, so the entries are sent in full.
+            batch.ballot = Ballot::NONE;
         }
         debug_assert!(follower.waiting.back().is_none_or(|newest| newest.end() <= batch.first));
         follower.end = batch.end();
@@ -454,6 +459,19 @@ mod tests {
         assert_eq!(announce(&mut primary, batch(2, 0..1)), Route::Whole);
         assert_eq!(announce(&mut primary, own.clone()), Route::Later);
         assert_eq!(announce(&mut primary, own), Route::Whole);
+    }
+
+    #[test]
+    fn the_decrees_of_other_ballots_wait_behind_delayed_ones_but_never_go_as_references() {
+        let mut primary = primary();
+        propose(&mut primary, &batch(2, 0..2));
+        primary.0.on_votes(ACCEPTORS[1], &Reference::of(0, &batch(2, 0..2)));
+        assert_eq!(announce(&mut primary, batch(2, 0..1)), Route::Later);
+        assert_eq!(announce(&mut primary, batch(1, 1..2)), Route::Later);
+        assert_eq!(announce(&mut primary, batch(1, 3..4)), Route::Whole);
+        let due = primary.0.due(|_| true, |_, _| false);
+        let forms = due.into_iter().map(|(_, message, reference)| (message, reference.is_some()));
+        assert!(forms.eq([(chosen(batch(2, 0..1)), true), (chosen(batch(1, 1..2)), false)]));
     }
 
     #[test]
