@@ -78,7 +78,8 @@ impl<K: Copy + Eq + Hash> Shares<K> {
 }
 
 /// A queue that serves all senders with equally many bytes, and each in its own order (start-time fair queueing, by
-/// Goyal, Vin and Cheng). The first item of a sender waits for at most one item of each other sender.
+/// Goyal, Vin and Cheng). The first items of senders are served in the order of their arrival, and each waits for about
+/// one item of the mean size from each other sender.
 #[derive(Debug)]
 pub struct FairQueue<K, T> {
     shares: Shares<K>,
@@ -86,15 +87,18 @@ pub struct FairQueue<K, T> {
     items: BTreeMap<(u64, u64), (K, usize, T)>,
     /// The start time of the next item of each sender that has items here.
     ends: AHashMap<K, u64>,
-    /// The end time of the item that was served last.
+    /// The start time of a new sender: one mean size after that of the item that was served last. It never goes back.
+    /// With the size of that item, a sender that came just after a large one would wait for several rounds.
     time: u64,
+    /// The moving average of the sizes of served items.
+    mean_bytes: Option<u64>,
     arrivals: u64,
 }
 
 impl<K: Copy + Eq + Hash, T> FairQueue<K, T> {
     pub fn new(room: Amount) -> Self {
         let (items, ends) = Default::default();
-        FairQueue { shares: Shares::new(room), items, ends, time: 0, arrivals: 0 }
+        FairQueue { shares: Shares::new(room), items, ends, time: 0, mean_bytes: None, arrivals: 0 }
     }
 
     pub fn len(&self) -> usize {
@@ -134,7 +138,9 @@ impl<K: Copy + Eq + Hash, T> FairQueue<K, T> {
 
     pub fn pop(&mut self) -> Option<(K, T)> {
         let ((start, _), (sender, bytes, item)) = self.items.pop_first()?;
-        self.time = start + bytes as u64;
+        let mean = self.mean_bytes.map_or(bytes as u64, |mean| (15 * mean + bytes as u64) / 16);
+        self.mean_bytes = Some(mean);
+        self.time = self.time.max(start + mean);
         if self.shares.release(sender, bytes) {
             self.ends.remove(&sender);
         }
@@ -169,5 +175,17 @@ mod tests {
         assert_eq!(served.iter().map(|it| it.0).collect::<String>(), "abbbabbbaa");
         assert!(served.iter().filter(|it| it.0 == 'b').map(|it| it.1).eq(0..6));
         assert!(queue.ends.is_empty());
+    }
+
+    #[test]
+    fn senders_that_wait_for_each_answer_take_turns_whatever_their_sizes() {
+        let mut queue = FairQueue::new(Amount { items: 99, bytes: 99_999 });
+        let size = |sender: usize| if sender == 3 { 3000 } else { 300 };
+        assert!((0..10).all(|sender| queue.push(sender, size(sender), || ())));
+        for expected in (0..10).cycle().take(100) {
+            let (sender, ()) = queue.pop().unwrap();
+            assert_eq!(sender, expected);
+            assert!(queue.push(sender, size(sender), || ()));
+        }
     }
 }
