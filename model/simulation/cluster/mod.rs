@@ -340,8 +340,18 @@ impl Cluster {
             }
             _ => {}
         }
-        let Some(leaves_at) = self.links.enqueue(link, bytes.len(), sent_at) else { return };
+        let leaves_at = self.links.enqueue(link, bytes.len(), sent_at);
         let is_handshake = is_packet(&bytes) && has_long_header(&bytes);
+        tracing::trace!(
+            ?sent_at,
+            from,
+            to,
+            bytes = bytes.len(),
+            is_handshake,
+            ?leaves_at,
+            "datagram"
+        );
+        let Some(leaves_at) = leaves_at else { return };
         let mut delays = self.links.delays(link, bytes.len());
         while let Some(delay) = delays.pop() {
             let mut copy =
