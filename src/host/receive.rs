@@ -18,6 +18,7 @@ use crate::paxos::pieces::Piece;
 use crate::paxos::{CommandRef, Message};
 use crate::status::Report;
 use crate::storage::journal::Journal;
+use crate::storage::snapshots::Transfer;
 use crate::wire::Header;
 use crate::wire::datagram::Datagram;
 use crate::wire::gossip::GossipMessage;
@@ -49,6 +50,12 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 out.reject(from, &report)
             }
             Content::Report(report) => self.services.on_report(from, report, view),
+            // A leader looks up the file that is asked for. The keep-alive repeats its heartbeats if the disk is slow.
+            Content::Transfer(ask @ Transfer::Ask { .. }) if view.leader().is_some() => {
+                self.core.keep_alive.begin_work(view.now);
+                self.services.on_transfer(&header, src, ask, &self.underway, view, out);
+                self.core.keep_alive.end_work();
+            }
             Content::Transfer(transfer) => {
                 self.services.on_transfer(&header, src, transfer, &self.underway, view, out);
             }

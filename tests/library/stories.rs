@@ -420,6 +420,23 @@ fn a_backup_from_a_slow_disk_does_not_depose_the_primary() {
     assert!(matches!(answers[..], [Transfer::Piece { at: 0, .. }, ..]), "{answers:?}");
 }
 
+/// The request lies beyond the end of the file, so the primary only looks up its length.
+#[test]
+fn a_slow_lookup_of_a_backup_does_not_depose_the_primary() {
+    let mut cluster = Script::new(members(3));
+    cluster.elect(0);
+    put_bytes(&mut cluster, 2000);
+    let until = begin_backup(&mut cluster);
+    let elections = cluster.elections().len();
+    cluster.members[0].roles[0].disk.snapshots_take(4 * SECOND / 5);
+    cluster.send(0, &Transfer::Ask { until, at: 1 << 20, pieces: 1 });
+    cluster.pass(100 * MILLI);
+    let busy_until = cluster.members[0].roles[0].clock.elapsed();
+    assert!(busy_until > cluster.now() + SECOND / 2, "the lookup is quick");
+    cluster.pass(3 * SECOND);
+    assert_eq!(cluster.elections().len(), elections);
+}
+
 /// No further command makes a snapshot due.
 #[test]
 fn an_acceptor_does_not_wait_for_decrees_that_a_restarted_primary_lacks() {

@@ -140,6 +140,15 @@ impl State {
         }
     }
 
+    /// Lets the time pass that it takes to read so many bytes of this file, if it is a snapshot.
+    fn read_snapshot(&self, name: &str, bytes: usize) {
+        if let Some((clock, _)) = &self.sync_takes
+            && name.starts_with(PREFIX)
+        {
+            clock.pass(self.snapshot_takes * bytes as u32 / 1024);
+        }
+    }
+
     fn named(&self, name: &str) -> io::Result<usize> {
         self.names.get(name).copied().ok_or(io::ErrorKind::NotFound.into())
     }
@@ -323,7 +332,8 @@ impl Disk {
         locked(&self.state).slowness = slowness;
     }
 
-    /// Lets each KiB of a snapshot take its reader this time, on the clock of [`syncs_take`](Self::syncs_take).
+    /// Lets each KiB of a snapshot take its reader this time, on the clock of [`syncs_take`](Self::syncs_take). Its length
+    /// takes as long as a KiB.
     pub fn snapshots_take(&self, time: Duration) {
         locked(&self.state).snapshot_takes = time;
     }
@@ -525,6 +535,7 @@ impl Folder for Disk {
 
     fn length(&self, name: &str) -> io::Result<u64> {
         let state = &mut *locked(&self.state);
+        state.read_snapshot(name, 1024);
         let file = state.named(name)?;
         Ok(state.contents(file)?.cached.len() as u64)
     }
@@ -538,11 +549,7 @@ impl Folder for Disk {
         let all = &state.named(name).and_then(|file| state.contents(file))?.cached;
         let rest = usize::try_from(from).ok().and_then(|from| all.get(from..)).unwrap_or_default();
         let part = rest.get(..most).unwrap_or(rest).to_vec();
-        if let Some((clock, _)) = &state.sync_takes
-            && name.starts_with(PREFIX)
-        {
-            clock.pass(state.snapshot_takes * part.len() as u32 / 1024);
-        }
+        state.read_snapshot(name, part.len());
         Ok(part)
     }
 
