@@ -364,9 +364,10 @@ impl Snapshots {
             (Party::Client, Transfer::Ask { .. }) | (Party::Leader(_), _) if !takes_part => {}
             (Party::Client | Party::Leader(_), Transfer::Ask { until, at, pieces }) => {
                 let is_under_way = |at| underway.has_piece(from, until, at);
-                if let Some(gone) = self.snapshotter.on_ask(from, until, (at, pieces), is_under_way)
-                {
-                    out.send(from, Parcel::Transfer(gone));
+                match self.snapshotter.on_ask(from, until, (at, pieces), is_under_way) {
+                    Ok(Some(gone)) => out.send(from, Parcel::Transfer(gone)),
+                    Ok(None) => {}
+                    Err(too_many) => out.reject(Party::Client, &too_many),
                 }
             }
             (Party::Leader(_), transfer) => {

@@ -96,7 +96,7 @@ pub(super) fn answers(giver: &mut Snapshotter, from: Id, question: Transfer) -> 
         giver.hear(from, question, Instance(3)).unwrap();
         return Vec::new();
     };
-    let gone = giver.on_ask(from, until, (at, pieces), |_| false);
+    let gone = giver.on_ask(from, until, (at, pieces), |_| false).unwrap();
     let pieces = std::iter::from_fn(|| giver.next_piece()).map(|(_, piece)| piece);
     gone.into_iter().chain(pieces).collect()
 }
@@ -564,7 +564,7 @@ fn receivers_take_turns_and_no_piece_is_read_that_waits_already_or_is_under_way(
     let mut giver = Snapshotter::new(shelf);
     let [one, other] = [1, 2].map(|number| Party::Leader(LeaderId(number)).id().unwrap());
     for (by, pieces) in [(one, 3), (one, 4), (other, 3)] {
-        assert_eq!(giver.on_ask(by, Instance(10), (0, pieces), |at| at == PIECE), None);
+        assert_eq!(giver.on_ask(by, Instance(10), (0, pieces), |at| at == PIECE), Ok(None));
     }
     let read = std::iter::from_fn(|| match giver.next_piece()? {
         (to, Transfer::Piece { at, .. }) => Some((to, at / PIECE)),
@@ -574,10 +574,38 @@ fn receivers_take_turns_and_no_piece_is_read_that_waits_already_or_is_under_way(
 }
 
 #[test]
+fn a_receiver_waits_for_at_most_256_pieces() {
+    let Machine { shelf, .. } = machine();
+    put(&shelf, &stored(10, 330 * PIECE as usize));
+    let mut giver = Snapshotter::new(shelf);
+    for first in [256, 192, 128, 64, 0] {
+        giver.on_ask(a_leader(), Instance(10), (first * PIECE, 64), |_| false).unwrap();
+    }
+    let read: Vec<(Id, Transfer)> = std::iter::from_fn(|| giver.next_piece()).collect();
+    assert_eq!(read.len(), 256);
+    assert!(matches!(read[0].1, Transfer::Piece { at: 0, .. }), "the first ones are kept");
+}
+
+#[test]
+fn at_most_64_clients_wait_for_pieces_and_they_keep_no_leader_out() {
+    let Machine { shelf, .. } = machine();
+    let until = Instance(10);
+    put(&shelf, &stored(10, 100));
+    let mut giver = Snapshotter::new(shelf);
+    while giver.back_up(until, || stored(10, 100)) == Some(Transfer::Soon) {}
+    let is_noted = |giver: &mut Snapshotter, by| giver.on_ask(by, until, (0, 1), |_| false).is_ok();
+    assert!((0..64).all(|client| is_noted(&mut giver, Id::from(client))));
+    assert!(!is_noted(&mut giver, Id::from(64)));
+    assert!(is_noted(&mut giver, Id::from(63)) && is_noted(&mut giver, a_leader()));
+    giver.next_piece().unwrap();
+    assert!(is_noted(&mut giver, Id::from(64)));
+}
+
+#[test]
 fn a_deleted_file_is_not_gone_while_its_pieces_are_under_way() {
     let mut giver = Snapshotter::new(machine().shelf);
     let mut answer =
-        |is_under_way| giver.on_ask(a_leader(), Instance(10), (0, 1), |_| is_under_way);
+        |is_under_way| giver.on_ask(a_leader(), Instance(10), (0, 1), |_| is_under_way).unwrap();
     assert_eq!([answer(true), answer(false)], [None, Some(Transfer::Behind(Instance(10)))]);
 }
 

@@ -16,6 +16,10 @@ use crate::paxos::{Instance, Invariants, holds};
 /// The maximum number of clients that wait for pieces. Further ones must ask again.
 const MAX_CLIENTS: usize = 64;
 
+/// A request for pieces was dropped, because [`MAX_CLIENTS`] other clients wait.
+#[derive(Debug, PartialEq, Eq)]
+pub struct TooManyClients;
+
 /// The receivers that wait for pieces, in the order of their turns.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing(VecDeque<Wanted>);
@@ -37,16 +41,19 @@ impl Outgoing {
     }
 
     /// Adds to the pieces that a receiver waits for. It fetches one file at a time, so it no longer needs another.
-    fn add(&mut self, mut new: Wanted) {
+    fn add(&mut self, mut new: Wanted) -> Result<(), TooManyClients> {
         if let Some(earlier) = self.0.iter_mut().find(|earlier| earlier.by == new.by) {
             if earlier.until == new.until {
                 new.offsets.append(&mut earlier.offsets);
             }
             new.offsets = new.offsets.into_iter().take(MAX_PIECES).collect();
             *earlier = new;
-        } else if !is_client(new.by) || self.clients() < MAX_CLIENTS {
+        } else if is_client(new.by) && self.clients() >= MAX_CLIENTS {
+            return Err(TooManyClients);
+        } else {
             self.0.push_back(new);
         }
+        Ok(())
     }
 
     pub(super) fn invariants(&self) -> Invariants {
@@ -75,25 +82,25 @@ impl Snapshotter {
         until: Instance,
         (at, pieces): (u64, u32),
         is_under_way: impl Fn(u64) -> bool,
-    ) -> Option<Transfer> {
-        let dir = self.dir.as_ref()?;
+    ) -> Result<Option<Transfer>, TooManyClients> {
+        let Some(dir) = &self.dir else { return Ok(None) };
         let is_written = || self.backups.iter().any(|it| it.until == until && it.writing.is_none());
         if is_client(by) && !is_written() {
-            return None;
+            return Ok(None);
         }
         let length = dir.length(form_for(by), until).unwrap_or(0);
         if at >= length {
             // The rest of a deleted file may be under way. Its receiver would give up a fetch that is about to succeed.
-            return if is_under_way(at) { None } else { gone(by, until) };
+            return Ok(if is_under_way(at) { None } else { gone(by, until) });
         }
         dir.request(form_for(by), until);
         let size = dir.buggify().limit(PIECE_SIZE) as usize;
         let asked = (at..length).step_by(size).take(pieces.min(MOST) as usize);
         let offsets: BTreeSet<u64> = asked.filter(|at| !is_under_way(*at)).collect();
         if !offsets.is_empty() {
-            self.outgoing.add(Wanted { by, until, length, offsets });
+            self.outgoing.add(Wanted { by, until, length, offsets })?;
         }
-        None
+        Ok(None)
     }
 
     /// Returns true if [`next_piece`](Self::next_piece) has work to do.
