@@ -380,7 +380,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let view = self.core.view();
         self.underway.drop_repeated_entries(&mut self.outbox, view.now);
         let round_trip = |to| self.outbound.round_trip(to);
-        self.underway.drop_repeated_answers(&mut self.outbox, round_trip, view.now);
+        self.underway.add_pieces(&self.outbox, round_trip, view.now);
+        self.underway.drop_repeated_replies(&mut self.outbox, round_trip, view.now);
         let framing = Framing {
             incarnation: self.services.incarnation(),
             sync_millis: self.latency.for_header(),

@@ -315,36 +315,50 @@ impl Underway {
         });
     }
 
-    /// Drops from the outbox the pieces of snapshots and the large replies (those that need several packets) that are
-    /// already under way, and records the remaining ones as under way. The receiver may be a client. A client has an entry
-    /// in `routes` only while something is under way to it.
+    /// Records the pieces of snapshots in the outbox as under way. None of them is a repetition, because a leader does not
+    /// read a piece for which [`has_piece`](Self::has_piece) is true.
     #[inline]
-    pub(super) fn drop_repeated_answers(
+    pub(super) fn add_pieces(
+        &mut self,
+        out: &Outbox,
+        round_trip: impl Fn(Id) -> Option<Duration>,
+        now: Instant,
+    ) {
+        for parcel in &out.parcels {
+            if let (To::Id(to), Parcel::Transfer(Transfer::Piece { until, at, bytes })) = parcel
+                && let Some(measured) = round_trip(*to)
+            {
+                let positions = *at..at + bytes.len() as u64;
+                self.route(*to, measured).add(Cargo::Snapshot(*until), positions, now);
+            }
+        }
+    }
+
+    /// Drops from the outbox the large replies (those that need several packets) that are already under way, and records
+    /// the remaining ones as under way.
+    #[inline]
+    pub(super) fn drop_repeated_replies(
         &mut self,
         out: &mut Outbox,
         round_trip: impl Fn(Id) -> Option<Duration>,
         now: Instant,
     ) {
-        let mut add_if_new = |to: Id, cargo: Cargo, first: u64, bytes: &[u8]| {
-            let Some(measured) = round_trip(to) else { return true };
-            let route = self.routes.entry(to).or_default();
-            route.round_trip = measured.min(MAX_ROUND_TRIP);
-            route.add_if_new(cargo, first..first + bytes.len() as u64, now)
-        };
-        out.parcels.retain(|parcel| match parcel {
-            (To::Id(to), Parcel::Transfer(Transfer::Piece { until, at, bytes })) => {
-                add_if_new(*to, Cargo::Snapshot(*until), *at, bytes)
-            }
-            _ => true,
-        });
         out.messages.retain(|(to, message)| match message.parts().1 {
             Message::Reply { id, done: Done { answer: Answer::Reply(bytes), .. } }
                 if bytes.len() > MIN_PACKET =>
             {
-                add_if_new(*to, Cargo::Reply(*id), 0, bytes)
+                let Some(measured) = round_trip(*to) else { return true };
+                self.route(*to, measured).add_if_new(Cargo::Reply(*id), 0..bytes.len() as u64, now)
             }
             _ => true,
         });
+    }
+
+    /// Returns the route to a receiver, which may be a client. A client has a route only while something is under way to it.
+    fn route(&mut self, to: Id, round_trip: Duration) -> &mut Route {
+        let route = self.routes.entry(to).or_default();
+        route.round_trip = round_trip.min(MAX_ROUND_TRIP);
+        route
     }
 
     /// Returns the ticket for the messages that are about to be sent to `to`; `None` if they have nothing new to track.
@@ -481,7 +495,7 @@ mod tests {
             let done = Done { instance: Instance(0), position: 0, answer };
             let mut out = Outbox::default();
             out.messages.push((client, Message::Reply { id, done }));
-            underway.drop_repeated_answers(&mut out, |_| Some(Duration::ZERO), now);
+            underway.drop_repeated_replies(&mut out, |_| Some(Duration::ZERO), now);
             !out.messages.is_empty()
         };
         let wait = |underway: &mut Underway| {
