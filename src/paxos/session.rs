@@ -274,6 +274,11 @@ impl Session {
         self.route.leaders = u16::try_from(leaders).unwrap_or(u16::MAX);
     }
 
+    /// The session asks only the leaders with places below this number.
+    pub(crate) fn leaders(&self) -> usize {
+        self.route.leaders.into()
+    }
+
     /// Whether all requests are answered.
     pub fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.sent.is_empty()

@@ -12,12 +12,14 @@ impl Driver {
         holds(self.numbers.len() == self.sessions.len(), "the number of a former client is kept")?;
         let armed = self.sessions.iter().filter(|driven| driven.alarm.is_some()).count();
         holds(self.alarms.len() == armed, "an alarm belongs to no session")?;
+        let leaders = self.net.leaders();
         for (index, driven) in self.sessions.iter().enumerate() {
             let key = SessionKey(index);
             let is_found = self.numbers.get(&driven.session.number()) == Some(&key);
             holds(is_found, "answers cannot find their session")?;
             let is_armed = driven.alarm.is_none_or(|at| self.alarms.contains(&(at, key)));
             holds(is_armed, "the alarm of a session is not set")?;
+            holds(driven.session.leaders() == leaders, "a session does not know all leaders")?;
             driven.invariants()?;
         }
         for (id, key) in &self.resumed {
