@@ -9,6 +9,7 @@ use crate::model::simulation::cluster::endpoint::messages_in;
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::links::{Link, Noise};
 use crate::model::simulation::cluster::turn::Turn;
+use crate::paxos::Message;
 use crate::storage::snapshots::Transfer;
 use crate::wire::Kind;
 
@@ -160,6 +161,8 @@ pub enum Moment {
     Proposal,
     /// A primary has taken a read.
     Read,
+    /// A primary has answered a client's first read. A tool takes that answer as proof that the leader knows the whole log.
+    Confirmation,
     /// A leader has learned a decree.
     Choice,
     /// A leader's snapshot has become durable.
@@ -216,6 +219,14 @@ impl Moment {
             Moment::Promise => before.promised < after.promised,
             Moment::Proposal => before.open < after.open,
             Moment::Read => before.reads < after.reads,
+            Moment::Confirmation => {
+                let is_first_read = |message: &Message| {
+                    matches!(message, Message::Reply { id, .. } | Message::Refused { id, .. }
+                        if id.is_read() && id.sequence == 0)
+                };
+                before.reads > after.reads
+                    && messages_in(cluster.sending()).iter().any(is_first_read)
+            }
             Moment::Choice => before.chosen < after.chosen,
             Moment::Snapshot => before.kept < after.kept,
             Moment::Trim => before.trimmed < after.trimmed,

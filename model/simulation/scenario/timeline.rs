@@ -111,6 +111,7 @@ pub(super) fn draw(
         timeline.link_that_stays_cut();
     }
     timeline.damage_in_transfer();
+    timeline.restart_in_confirmation();
     if coincidence == Some(Coincidence::Surge) {
         timeline.postpone(STEADY.end + REST);
     }
@@ -480,6 +481,14 @@ impl Timeline<'_> {
         {
             let moment = Moment::Frame(Kind::Transfer);
             self.add_aimed(Time::ZERO, self.now, Fault::DamageSnapshot(0), moment);
+        }
+    }
+
+    /// Restarts a primary that has just begun to tell a client how much a backup must contain. It then knows less.
+    fn restart_in_confirmation(&mut self) {
+        if self.load.backup_pause.is_some() && self.random.bool() {
+            let at = up_to(self.random, self.now / 2);
+            self.add_aimed(at, self.now / 4, Fault::Reboot(vec![0]), Moment::Confirmation);
         }
     }
 
