@@ -211,6 +211,12 @@ fn locked(ahead: [i64; 3]) -> Script {
     }
     cluster.elect(0);
     cluster.pass(1200 * MILLI);
+    lock(&mut cluster);
+    cluster
+}
+
+/// Takes a lock for four seconds.
+fn lock(cluster: &mut Script) {
     let lock = KvOperation::Set {
         key: b"lock".into(),
         value: Vec::new(),
@@ -218,7 +224,12 @@ fn locked(ahead: [i64; 3]) -> Script {
         expire: Some(4 * SECOND),
     };
     assert!(cluster.ask(&KvOperation::encode(&[lock]).unwrap()).is_some());
-    cluster
+}
+
+/// Returns the number of keys at the primary.
+fn keys(cluster: &Script) -> usize {
+    let primary = cluster.leaders().find(|leader| leader.is_current()).unwrap();
+    primary.executor().machine().downcast_ref::<KvStore>().unwrap().count()
 }
 
 fn step_clocks(cluster: &mut Script, millis: i64) {
@@ -235,10 +246,6 @@ fn restart_all(cluster: &mut Script) {
 
 /// Checks that the lock ends four seconds after this time.
 fn lasts_its_time(cluster: &mut Script, began: Duration) {
-    let keys = |cluster: &Script| {
-        let primary = cluster.leaders().find(|leader| leader.is_current()).unwrap();
-        primary.executor().machine().downcast_ref::<KvStore>().unwrap().count()
-    };
     cluster.pass(began + 3900 * MILLI - cluster.now());
     assert_eq!(keys(cluster), 1);
     cluster.pass(200 * MILLI);
@@ -276,6 +283,34 @@ fn a_lock_lasts_its_time_when_all_members_restart_after_a_step() {
         cluster.pass(200 * MILLI);
         restart_all(&mut cluster);
         lasts_its_time(&mut cluster, began);
+    }
+}
+
+/// The followers need some time to copy and save a jump of the cluster's time. Each round restarts them later.
+#[test]
+fn a_lock_lasts_its_time_when_all_members_restart_just_after_the_time_has_jumped() {
+    for (step, delay) in
+        [-DAY, DAY].into_iter().flat_map(|step| [20, 300, 550].map(|it| (step, it)))
+    {
+        let mut cluster = locked([0; 3]);
+        step_clocks(&mut cluster, step);
+        cluster.pass(3900 * MILLI);
+        assert!(concerns(&mut cluster, 0).clocks.time_ahead.is_some());
+        // The time jumps to the wall clock once the first lock has expired.
+        while concerns(&mut cluster, 0).clocks.time_ahead.is_some() {
+            cluster.pass(MILLI);
+        }
+        lock(&mut cluster);
+        let began = cluster.now();
+        cluster.pass(delay * MILLI);
+        cluster.kill(0);
+        for follower in [1, 2] {
+            cluster.restart(follower);
+        }
+        cluster.pass(began + 3900 * MILLI - cluster.now());
+        assert_eq!(keys(&cluster), 1, "{step} {delay}");
+        cluster.pass(SECOND);
+        assert_eq!(keys(&cluster), 0, "{step} {delay}");
     }
 }
 

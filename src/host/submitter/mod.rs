@@ -323,6 +323,10 @@ impl Submitter {
         if awaits_election_command || time.abs_diff(self.last_due_time) < RESOLUTION {
             return;
         }
+        // A due command may start a timeout. A successor that still had the old time would end it early or late.
+        if self.clock.is_settling(view.now) {
+            return;
+        }
         let due = leader.executor().machine().due(time, self.due_bytes.clamp(1, 2 * window));
         let bytes: usize = due.iter().map(|payload| payload.len().max(LEAST_DUE)).sum();
         self.due_bytes = 2 * bytes;

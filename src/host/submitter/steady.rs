@@ -25,6 +25,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which a member asks its peers for their clock readings.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long the followers have to copy and save a jump of the cluster's time. They need one and a half round trips, and
+/// then up to [`CHECK_INTERVAL`].
+const SETTLING_TIME: Duration = Duration::from_millis(500);
+
 /// The status output stops showing the offset of a peer's clock once the measurement is this old.
 const MAX_OFFSET_AGE: Duration = Duration::from_secs(5);
 
@@ -61,6 +65,8 @@ pub(super) struct SteadyClock {
     /// True once this member has copied the cluster's time from a peer, or has established that time as primary. Until
     /// then, `time` is only a guess from this machine's own clock.
     is_set: bool,
+    /// When this member last made the cluster's time jump to its wall clock.
+    jumped_at: Option<Instant>,
     /// When this member last asked a peer for its clock readings.
     asked_at: Option<Now>,
     /// True if the wall clock or the cluster's time has just jumped. The peers are then asked for their clock readings
@@ -120,6 +126,7 @@ impl SteadyClock {
             checked_at: now,
             time,
             is_set: false,
+            jumped_at: None,
             asked_at: None,
             must_poll: false,
             step: None,
@@ -139,6 +146,11 @@ impl SteadyClock {
 
     pub(super) fn is_check_due(&self, now: Instant) -> bool {
         now >= self.checked_at.monotonic + CHECK_INTERVAL
+    }
+
+    /// Returns true if the cluster's time has just jumped, so that the followers may still have the old time.
+    pub(super) fn is_settling(&self, now: Instant) -> bool {
+        self.jumped_at.is_some_and(|at| now < at + SETTLING_TIME)
     }
 
     /// Moves the cluster's time towards the wall clock, but never below `min_time`. A large difference is closed
@@ -165,9 +177,12 @@ impl SteadyClock {
         let step = ahead(now.wall, self.checked_at.wall.saturating_add(passed));
         self.time = min_time.max(adjusted);
         self.checked_at = now;
-        // After a jump, new timeouts count from the new time. Mark the time as set, or `on_answer` would copy the old
-        // time back from a follower.
-        self.is_set |= jumps;
+        if jumps {
+            self.jumped_at = Some(now.monotonic);
+            // After a jump, new timeouts count from the new time. Mark the time as set, or `on_answer` would copy the
+            // old time back from a follower.
+            self.is_set = true;
+        }
         self.must_poll |= jumps || is_notable(step);
         if !is_notable(step) {
             return None;
