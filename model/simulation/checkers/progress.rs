@@ -6,6 +6,7 @@
 //! holds, or than the slowest state machine applies in a second. A reader is also served while its member applies a
 //! backlog.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::ledger::Ledger;
@@ -55,6 +56,8 @@ pub struct ProgressChecker {
     worked_at: Time,
     /// For each member, the end of what it has applied, and the last time at which it has got on with a backlog.
     backlogs: Vec<(Instance, Time)>,
+    /// For each client, the last time at which it has waited and known no leader of a sound quorum.
+    stranded_at: BTreeMap<u64, Time>,
     /// True if the bound applied to somebody at the last check.
     pub is_timing: bool,
     /// The longest wait while a quorum was sound.
@@ -82,6 +85,7 @@ impl ProgressChecker {
             known: 0,
             worked_at: Time::ZERO,
             backlogs: vec![(Instance(0), Time::ZERO); cluster.members.len()],
+            stranded_at: BTreeMap::new(),
             is_timing: false,
             longest_wait: Duration::ZERO,
         }
@@ -139,18 +143,26 @@ impl ProgressChecker {
     }
 
     fn servable_since(&mut self, cluster: &Cluster, who: Waiter<'_>) -> Option<Time> {
-        let endpoint = match who {
+        let (number, endpoint) = match who {
             Waiter::Reader(member) if cluster.members[member].standing != Standing::Listed => {
                 return None;
             }
             Waiter::Reader(member) => return self.quorums.since(cluster, member),
-            Waiter::Client(_, endpoint) => endpoint,
+            Waiter::Client(number, endpoint) => (number, endpoint),
         };
         let known = cluster.listed_roles().filter(|role| {
             role.leader().is_some()
                 && role.me().is_some_and(|me| endpoint.knows(me.party(), role.place))
         });
-        known.filter_map(|role| self.quorums.since(cluster, cluster.member_at(role.place))).min()
+        let sound_since = known
+            .filter_map(|role| self.quorums.since(cluster, cluster.member_at(role.place)))
+            .min();
+        // A quorum may have been sound for long when a client first hears of its members.
+        let stranded_at = self.stranded_at.entry(number).or_default();
+        if sound_since.is_none() {
+            *stranded_at = cluster.now();
+        }
+        Some(sound_since?.max(*stranded_at))
     }
 
     /// Returns true if the cluster has done work since the last check that counts as service.
