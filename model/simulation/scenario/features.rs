@@ -97,8 +97,9 @@ fn draw_rare_branches(random: &mut Rng, cluster: &Settings, load: &Load) -> Bugg
     let is_light = load.mix.largest_command() < 2_000 && cluster.past <= 100;
     let fits = |site: &Site| {
         let is_too_heavy = !is_light && site.needs_light_load();
-        // With a slow sync for every few votes, an acceptor could not keep up with any load.
-        let splits_syncs = matches!(site, Site::OneEntryPerBatch | Site::SmallOutbox);
+        // With a slow sync for every few votes, or for each 4 KiB of a snapshot, no member could keep up.
+        let splits_syncs =
+            matches!(site, Site::OneEntryPerBatch | Site::SmallOutbox | Site::ShortSnapshotParts);
         let is_too_slow = splits_syncs && cluster.slowest_sync() > SLOW_SYNC;
         !(is_too_heavy || is_too_slow || cluster.records && site.is_of_protocol())
     };
