@@ -609,6 +609,28 @@ fn a_deleted_file_is_not_gone_while_its_pieces_are_under_way() {
     assert_eq!([answer(true), answer(false)], [None, Some(Transfer::Behind(Instance(10)))]);
 }
 
+#[test]
+fn only_a_leader_is_told_that_a_file_is_deleted_while_it_waits_for_pieces() {
+    let Machine { disk, shelf, environment, .. } = machine();
+    let until = Instance(10);
+    put(&shelf, &stored(10, 100_000));
+    let mut giver = Snapshotter::new(shelf);
+    while giver.back_up(until, || stored(10, 100_000)) == Some(Transfer::Soon) {}
+    for by in [a_leader(), Id::from(0)] {
+        giver.on_ask(by, until, (0, 3), |_| false).unwrap();
+    }
+    for _ in 0..2 {
+        assert!(matches!(giver.next_piece(), Some((_, Transfer::Piece { at: 0, .. }))));
+    }
+    for name in disk.files().into_keys() {
+        environment.look_at_folder(Path::new("/data")).remove(&name).unwrap();
+    }
+    assert_eq!(giver.next_piece(), Some((a_leader(), Transfer::Behind(until))));
+    assert!(giver.owes_pieces(), "the client still waits");
+    assert_eq!(giver.next_piece(), None);
+    assert!(!giver.owes_pieces());
+}
+
 /// The link takes a second for a piece, and loses nothing. Each needless request delays all later pieces.
 #[test]
 fn offers_do_not_hurry_a_fetch_over_a_slow_link() {
