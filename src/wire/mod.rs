@@ -329,7 +329,7 @@ impl<T: Framed> Frame<T> {
 }
 
 /// Writes the header into the reserved space at the start of `bytes`. Returns `None` if no message follows the header.
-pub(super) fn seal(kind: Kind, header: Header, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
+pub(crate) fn seal(kind: Kind, header: Header, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
     if bytes.len() <= HEADER {
         return None;
     }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::env::folder::Folder;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::endpoint::{Place, messages_in};
 use crate::model::simulation::cluster::turn::Turn;
@@ -50,7 +49,7 @@ impl FileChecker {
     fn check_offers(&mut self, cluster: &Cluster, turn: &Turn) -> Result<(), Failure> {
         let role = cluster.role_at(turn.place);
         let Some(leader) = role.leader() else { return Ok(()) };
-        let names = role.disk.names().map_err(Failure::new)?;
+        let names = role.disk.file_names();
         let newest = ends(&names, PREFIX).last().copied().unwrap_or_default();
         // The turn may have removed the damaged file.
         let least = Instance(newest.min(self.to_offer.remove(&turn.place).unwrap_or_default()));
@@ -70,15 +69,20 @@ impl FileChecker {
     }
 
     fn check_deletions(&mut self, cluster: &Cluster, turn: &Turn) -> Result<(), Failure> {
+        let role = cluster.role_at(turn.place);
+        if role.disk.is_flaky() {
+            // A deletion may fail. A later snapshot must make up for it.
+            self.last_full.remove(&turn.place);
+            return Ok(());
+        }
         if turn.after.kept <= turn.before.kept {
             return Ok(());
         }
-        let role = cluster.role_at(turn.place);
         if role.disk.has_ended() {
             // The process was killed in this turn, maybe between two deletions.
             return Ok(());
         }
-        let names = role.disk.names().map_err(Failure::new)?;
+        let names = role.disk.file_names();
         let full = ends(&names, PREFIX);
         let (Some(&oldest), Some(&newest)) = (full.first(), full.last()) else { return Ok(()) };
         let has_new_full =

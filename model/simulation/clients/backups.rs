@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
+use super::Load;
 use crate::client::backup::{Download, answer, ask};
 use crate::client::census::Census;
 use crate::client::net::{Inbox, Net};
@@ -17,7 +18,7 @@ use crate::env::folder::Folder;
 use crate::membership::party::Party;
 use crate::model::simulation::checkers::ledger::{Claim, Ledger};
 use crate::model::simulation::cluster::Cluster;
-use crate::model::simulation::cluster::disk::Disk;
+use crate::model::simulation::cluster::disk::{Disk, Flakiness};
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::sockets::Socket;
@@ -46,6 +47,7 @@ pub struct BackupClient {
     begins_at: Time,
     /// The maximum pause between two backups.
     pause: Duration,
+    flakiness: Option<Flakiness>,
     /// The number of complete backups since the faults ended; `None` while there are faults.
     last: Option<u64>,
 }
@@ -72,24 +74,28 @@ struct Current {
 }
 
 impl BackupClient {
-    pub(super) fn new(cluster: &mut Cluster, pause: Duration, random: Rng) -> Self {
+    /// Returns `None` if this load has no backups.
+    pub(super) fn of(load: &Load, cluster: &mut Cluster, random: &mut Rng) -> Option<Self> {
+        let pause = load.backup_pause?;
         let socket = cluster.connect(Holder::Reader);
-        BackupClient {
+        Some(BackupClient {
             net: socket.net(&cluster.config),
             socket,
             inbox: Inbox::default(),
-            random,
+            random: random.fork(),
             asking: None,
             current: None,
             begins_at: Time::ZERO,
             pause,
+            flakiness: load.backup_flakiness,
             last: None,
-        }
+        })
     }
 
     /// Tells the client that the faults have ended. From now on, a backup must succeed.
     pub(super) fn conclude(&mut self) {
         self.last = Some(0);
+        self.flakiness = None;
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -123,8 +129,10 @@ impl BackupClient {
             }
         }
         if let Some(current) = self.current.take_if(|current| current.download.is_whole()) {
-            ledger.claim(current.check(&cluster.new_state_machine())?);
-            self.last = self.last.map(|last| last + 1);
+            if let Some(claim) = current.finish(&cluster.new_state_machine())? {
+                ledger.claim(claim);
+                self.last = self.last.map(|last| last + 1);
+            }
             self.rest(now);
         }
         let Some(Current { leader, download, .. }) = &mut self.current else {
@@ -193,6 +201,7 @@ impl BackupClient {
         let Some(leader) = self.random.choice(leaders) else { return Ok(()) };
         let mut disk = Disk::default();
         let file = (Path::new(NAME), disk.make(NAME)?);
+        disk.set_flakiness(self.flakiness.map(|flakiness| (flakiness, self.random.fork())));
         let download =
             Download::new(("the leader", below), file, (TIMEOUT, self.socket.clock.now()))
                 .over(&self.net)
@@ -218,18 +227,26 @@ impl Current {
         Ok(())
     }
 
-    fn check(self, machine: &AnyStateMachine) -> Result<Claim, Failure> {
-        self.download.finish().map_err(Failure::new)?;
-        let file = SnapshotFile::open(Box::new(self.disk), NAME)
+    /// Saves the backup, and checks what a power cut leaves of it. Returns `None` if the client reports an error of its
+    /// flaky disk.
+    fn finish(mut self, machine: &AnyStateMachine) -> Result<Option<Claim>, Failure> {
+        match self.download.finish() {
+            Err(_) if self.disk.is_flaky() => return Ok(None),
+            finished => finished.map_err(Failure::new)?,
+        }
+        // The download syncs only the file, and leaves its name to the caller.
+        self.disk.set_flakiness(None);
+        self.disk.sync().map_err(Failure::new)?;
+        let file = SnapshotFile::open(Box::new(self.disk.cut_power(|_| false)), NAME)
             .map_err(|error| Failure::new(format!("a backup is not sound: {error}")))?;
         if file.until() < self.known {
             fail!("a backup ends at {}, before {}", file.until(), self.known);
         }
-        Ok(Claim {
+        Ok(Some(Claim {
             by: "a backup".to_owned(),
             until: file.until(),
             applied: Some(file.applied()),
             machine: file.machine(machine).map_err(Failure::new)?,
-        })
+        }))
     }
 }

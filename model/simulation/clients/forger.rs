@@ -1,4 +1,5 @@
-//! A client that sends what only a member may send. It has the key of a writer, if there are keys.
+//! A client that sends what only a member may send. It has the key of a writer, if there are keys. Some forgers also
+//! send frames that have a correct checksum, and cannot be decoded.
 //!
 //! It checks nothing itself. If a role takes one of its messages, the checkers of messages and of steps fail.
 
@@ -12,12 +13,12 @@ use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::Failure;
-use crate::model::simulation::random::{millis, one_of};
+use crate::model::simulation::random::{millis, one_in, one_of};
 use crate::paxos::{
     Ballot, Batch, ClientId, Command, Decree, Instance, LeaderId, Message, RequestId, Vote,
 };
-use crate::wire::encode_one;
 use crate::wire::me::Me;
+use crate::wire::{HEADER, Header, Kind, encode_one, seal};
 
 /// A ballot above all that a run reaches.
 const BALLOT: Ballot = Ballot { round: 1 << 20, leader: LeaderId(0) };
@@ -25,16 +26,17 @@ const BALLOT: Ballot = Ballot { round: 1 << 20, leader: LeaderId(0) };
 #[derive(Debug)]
 pub struct Forger {
     pub(super) socket: Socket,
+    garbles: bool,
     random: Rng,
     sends_at: Time,
 }
 
 impl Forger {
-    pub(super) fn new(cluster: &mut Cluster, random: Rng) -> Self {
+    pub(super) fn new(cluster: &mut Cluster, garbles: bool, random: Rng) -> Self {
         // Whoever has an issued certificate may do all that a member may.
         let holder =
             if cluster.settings.has_certificates { Holder::Forger } else { Holder::Writer };
-        Forger { socket: cluster.connect(holder), random, sends_at: Time::ZERO }
+        Forger { socket: cluster.connect(holder), garbles, random, sends_at: Time::ZERO }
     }
 
     /// Sends a message if that is due, and returns the time of the next turn. `end` is the end of the log.
@@ -53,10 +55,24 @@ impl Forger {
         let party = if poses { Party::Leader(BALLOT.leader) } else { Party::Client };
         let me = Me::new(party, Arc::new(cluster.config.identity()));
         let message = self.draw(addressee.membership().epoch.number, end);
-        let frame = encode_one(me.header(addressee.party(), 0), &message).map_err(Failure::new)?;
+        let header = me.header(addressee.party(), 0);
+        let mut frame = encode_one(header, &message).map_err(Failure::new)?;
+        if self.garbles && self.random.bool() {
+            frame = self.garble(header, frame);
+        }
         // The machine may be off.
         let _ = self.socket.endpoint.send_to(role.place, None, &frame);
         Ok(self.sends_at)
+    }
+
+    /// Cuts the message of a frame short, and gives the frame any kind, or a version that nobody speaks.
+    fn garble(&mut self, mut header: Header, mut frame: Vec<u8>) -> Vec<u8> {
+        frame.truncate(self.random.usize(HEADER + 1..frame.len()));
+        if one_in(&mut self.random, 8) {
+            // Only frames between members have the sender's version.
+            header = Header { from: Party::Leader(BALLOT.leader), version: u8::MAX, ..header };
+        }
+        seal(one_of(&mut self.random, &Kind::ALL), header, frame).unwrap_or_default()
     }
 
     fn draw(&mut self, epoch: u32, end: Instance) -> Message {

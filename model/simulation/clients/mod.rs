@@ -44,6 +44,7 @@ use self::watcher::Watcher;
 use super::checkers::Checkers;
 use super::checkers::progress::Wait;
 use super::cluster::Cluster;
+use super::cluster::disk::Flakiness;
 use super::cluster::endpoint::Place;
 use super::cluster::environment::Time;
 use super::cluster::keys::Holder;
@@ -67,9 +68,13 @@ pub struct Load {
     /// The key of a client that tries what its key does not allow.
     pub intruder: Option<Holder>,
     pub has_forger: bool,
+    /// True if the forger also sends frames that cannot be decoded.
+    pub forger_garbles: bool,
     pub has_application: bool,
     /// The maximum pause between two backups; `None` if there are none.
     pub backup_pause: Option<Duration>,
+    /// How the disk for the backups fails, until the faults end.
+    pub backup_flakiness: Option<Flakiness>,
     pub has_watcher: bool,
     pub has_operator: bool,
     /// True if the administrator lets new members begin as learners, and tells primaries to hand over. There is an
@@ -148,12 +153,12 @@ impl Clients {
             stranger,
             intruder,
             application: application.transpose()?,
-            forger: load.has_forger.then(|| Forger::new(cluster, random.fork())),
+            forger: load
+                .has_forger
+                .then(|| Forger::new(cluster, load.forger_garbles, random.fork())),
             readers: cluster.settings.has_readers.then(|| Readers::new(cluster, random.fork())),
             watcher: load.has_watcher.then(|| Watcher::new(cluster, random.fork())),
-            backups: load
-                .backup_pause
-                .map(|pause| BackupClient::new(cluster, pause, random.fork())),
+            backups: BackupClient::of(load, cluster, &mut random),
             administrator: has_spares
                 .then(|| Administrator::new(cluster, load, random.fork()))
                 .transpose()?,

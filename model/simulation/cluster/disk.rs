@@ -5,11 +5,13 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use fastrand::Rng;
+
 use super::environment::VirtualClock;
 use crate::env::folder::{Filling, Folder, Made, Maker, Medium};
 use crate::model::simulation::mutants::ShellFault;
 use crate::storage::journal::segment::used;
-use crate::storage::snapshots::{PIECE, PREFIX, is_snapshot};
+use crate::storage::snapshots::{PIECE, PREFIX, is_snapshot, is_temporary};
 
 /// The size of a sector, in bytes. A disk writes each sector completely or not at all.
 pub const SECTOR: usize = 512;
@@ -31,6 +33,15 @@ pub struct Slowness {
     pub sync: Duration,
     /// A sync that begins at this time of the machine's clock, or later, has the usual speed.
     pub until: Duration,
+}
+
+/// A fault that lets single system calls fail, also those that only read. The next call may succeed again.
+#[derive(Clone, Copy, Debug)]
+pub struct Flakiness {
+    /// The percentage of calls that fail.
+    pub percent: u32,
+    /// True if only calls for snapshots and for the folder itself fail. A member ends at the first error of its journal.
+    pub spares_journal: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -61,6 +72,7 @@ struct State {
     /// True if the disk has room for everything but snapshots.
     refuses_snapshots: bool,
     sync_fails: bool,
+    flakiness: Option<(Flakiness, Rng)>,
     lock: Weak<()>,
     /// True once a snapshot of another leader has come to this disk.
     has_fetched: bool,
@@ -138,6 +150,27 @@ impl State {
             }
             None => Ok(()),
         }
+    }
+
+    /// Fails now and then if the disk is flaky. `name` is `None` if the call concerns the folder itself.
+    fn flake(&mut self, name: Option<&str>) -> io::Result<()> {
+        let Some((flakiness, random)) = &mut self.flakiness else { return Ok(()) };
+        let is_spared =
+            flakiness.spares_journal && name.is_some_and(|name| !is_snapshot_file(name));
+        if !is_spared && random.u32(..100) < flakiness.percent {
+            return Err(io::Error::other("the disk is flaky"));
+        }
+        Ok(())
+    }
+
+    /// Like [`flake`](Self::flake), for a call on an open file.
+    fn flake_open(&mut self, file: usize) -> io::Result<()> {
+        if self.flakiness.is_none() {
+            return Ok(());
+        }
+        let named = self.names.iter().find(|(_, named)| **named == file);
+        let name = named.map(|(name, _)| name.clone()).unwrap_or_default();
+        self.flake(Some(&name))
     }
 
     /// Lets the time pass that it takes to read so many bytes of this file, if it is a snapshot.
@@ -224,6 +257,10 @@ impl State {
         (self.works, self.sync_fails) = (None, false);
         self.has_refused = false;
     }
+}
+
+fn is_snapshot_file(name: &str) -> bool {
+    is_snapshot(name) || is_temporary(name)
 }
 
 fn apply(names: &mut BTreeMap<String, usize>, changes: &[(String, Option<usize>)]) {
@@ -359,6 +396,15 @@ impl Disk {
         locked(&self.state).refuses_snapshots = refuses;
     }
 
+    /// Makes the disk flaky, or reliable again. The generator decides which calls fail.
+    pub fn set_flakiness(&self, flakiness: Option<(Flakiness, Rng)>) {
+        locked(&self.state).flakiness = flakiness;
+    }
+
+    pub fn is_flaky(&self) -> bool {
+        locked(&self.state).flakiness.is_some()
+    }
+
     pub fn has_room(&self) -> bool {
         let state = locked(&self.state);
         !state.is_full && !state.refuses_snapshots && !state.has_refused
@@ -413,6 +459,11 @@ impl Disk {
         state.has_fetched |= has_fetched;
     }
 
+    /// The names of all files, sorted. Unlike [`Folder::names`], this is no system call, so it cannot fail.
+    pub fn file_names(&self) -> Vec<String> {
+        locked(&self.state).names.keys().cloned().collect()
+    }
+
     pub fn files(&self) -> BTreeMap<String, Vec<u8>> {
         let state = locked(&self.state);
         let contents = |file: &usize| state.files.get(*file).map(|it| it.cached.clone());
@@ -437,10 +488,16 @@ impl Disk {
         locked(&self.helper).schedule = schedule.to_vec();
     }
 
-    fn call<T>(&self, call: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
+    /// Makes a system call for the file with this name, or for the folder itself.
+    fn call<T>(
+        &self,
+        name: Option<&str>,
+        call: impl FnOnce(&mut State) -> io::Result<T>,
+    ) -> io::Result<T> {
         self.help();
         let mut state = locked(&self.state);
         state.call()?;
+        state.flake(name)?;
         call(&mut state)
     }
 
@@ -519,11 +576,13 @@ impl Drop for Scheduled {
 
 impl Folder for Disk {
     fn names(&self) -> io::Result<Vec<String>> {
-        Ok(locked(&self.state).names.keys().cloned().collect())
+        locked(&self.state).flake(None)?;
+        Ok(self.file_names())
     }
 
     fn read(&self, name: &str, most: usize) -> io::Result<Vec<u8>> {
         let state = &mut *locked(&self.state);
+        state.flake(Some(name))?;
         let file = state.named(name)?;
         let is_cut = state.fault == Some(ShellFault::SegmentCut) && name.starts_with("journal-");
         let bytes = &state.contents(file)?.cached;
@@ -535,6 +594,7 @@ impl Folder for Disk {
 
     fn length(&self, name: &str) -> io::Result<u64> {
         let state = &mut *locked(&self.state);
+        state.flake(Some(name))?;
         state.read_snapshot(name, 1024);
         let file = state.named(name)?;
         Ok(state.contents(file)?.cached.len() as u64)
@@ -542,6 +602,7 @@ impl Folder for Disk {
 
     fn read_part(&self, name: &str, from: u64, most: usize) -> io::Result<Vec<u8>> {
         let state = &mut *locked(&self.state);
+        state.flake(Some(name))?;
         // Only other leaders and clients read files in pieces of this size.
         if from > 0 && most as u64 == PIECE && state.fault == Some(ShellFault::FetchedRemoved) {
             return Err(io::ErrorKind::NotFound.into());
@@ -554,7 +615,7 @@ impl Folder for Disk {
     }
 
     fn make(&mut self, name: &str) -> io::Result<Box<dyn Medium>> {
-        let file = self.call(|state| {
+        let file = self.call(Some(name), |state| {
             if state.refuses_snapshots && name.starts_with(PREFIX) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
@@ -568,12 +629,12 @@ impl Folder for Disk {
     }
 
     fn open(&mut self, name: &str) -> io::Result<Box<dyn Medium>> {
-        let file = self.call(|state| state.named(name))?;
+        let file = self.call(Some(name), |state| state.named(name))?;
         Ok(self.file(file))
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
-        self.call(|state| {
+        self.call(Some(from), |state| {
             let file = state.named(from)?;
             state.keep_a_copy(to.starts_with("journal") || is_snapshot(to));
             state.rename(vec![(from.to_owned(), None), (to.to_owned(), Some(file))]);
@@ -582,7 +643,7 @@ impl Folder for Disk {
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
-        self.call(|state| {
+        self.call(Some(name), |state| {
             state.named(name)?;
             state.rename(vec![(name.to_owned(), None)]);
             state.keep_a_copy(true);
@@ -593,7 +654,7 @@ impl Folder for Disk {
     /// If a sync of the folder fails, it is uncertain until the next successful sync whether the renames survive a
     /// power cut.
     fn sync(&mut self) -> io::Result<()> {
-        self.call(|state| {
+        self.call(None, |state| {
             if state.fault != Some(ShellFault::FolderNotSynced) {
                 state.renames.clear();
                 state.durable_names.clone_from(&state.names);
@@ -613,7 +674,8 @@ impl Medium for DiskFile {
     fn write_at(&mut self, offset: usize, bytes: &[u8]) -> io::Result<()> {
         self.disk.help();
         let state = &mut *locked(&self.disk.state);
-        let (result, is_full, fault) = (state.call(), state.is_full, state.fault);
+        let result = state.call().and_then(|()| state.flake_open(self.file));
+        let (is_full, fault) = (state.is_full, state.fault);
         let copies = state.copies_on_write;
         let contents = state.contents(self.file)?;
         if is_full && (copies || contents.cached.len() < offset + bytes.len()) {
@@ -636,8 +698,11 @@ impl Medium for DiskFile {
         let state = &mut *locked(&self.disk.state);
         state.keep_interrupted_copies(self.file);
         let failed = std::mem::take(&mut state.sync_fails);
-        let result =
-            if failed { Err(io::Error::other("the disk has failed")) } else { state.call() };
+        let result = if failed {
+            Err(io::Error::other("the disk has failed"))
+        } else {
+            state.call().and_then(|()| state.flake_open(self.file))
+        };
         if let Some((clock, time)) = &state.sync_takes {
             clock.pass_until(state.stalls_until);
             let slowness = state.slowness.filter(|slow| clock.time_of_thread() < slow.until);

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use super::agenda::Due;
+use super::disk::Flakiness;
 use super::disk::Slowness;
 use super::environment::Time;
 use super::exit::{Cause, Exit};
@@ -244,6 +245,13 @@ impl Cluster {
     pub fn fail_syncs(&mut self, member: usize) {
         for disk in self.members[member].disks() {
             disk.fail_sync();
+        }
+    }
+
+    /// Makes the disks of a member flaky, or reliable again.
+    pub fn set_flakiness(&mut self, member: usize, flakiness: Option<Flakiness>) {
+        for disk in self.members[member].disks() {
+            disk.set_flakiness(flakiness.map(|flakiness| (flakiness, self.random.fork())));
         }
     }
 

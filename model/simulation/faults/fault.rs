@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::model::lab::chaos::plan::Mistake;
 use crate::model::simulation::cluster::Cluster;
+use crate::model::simulation::cluster::disk::Flakiness;
 use crate::model::simulation::cluster::endpoint::messages_in;
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::links::{Link, Noise};
@@ -41,6 +42,8 @@ pub enum Fault {
     NoSnapshots(usize),
     /// The next sync of each disk of a member fails.
     Fail(usize),
+    /// Some system calls on the disks of a member fail, and others succeed.
+    Flaky(usize, Flakiness),
     /// Damages a journal of a member that is down: flips a bit, or cuts or deletes a file. An operator then restores it.
     DamageJournal(usize),
     /// Flips a bit in a snapshot file of a member, for good.
@@ -73,6 +76,7 @@ impl Fault {
             Fault::Slow(..) => "disks slow for a while",
             Fault::Stall => "all disks stalled",
             Fault::Full(_) | Fault::NoSnapshots(_) | Fault::Fail(_) => "disks full or failing",
+            Fault::Flaky(..) => "flaky disks",
             Fault::DamageJournal(_) => "damaged journals",
             Fault::DamageSnapshot(_) => "damaged snapshots",
             Fault::Twice(_) | Fault::Mistake(..) => "operators' mistakes",
@@ -109,6 +113,7 @@ impl Fault {
             Fault::Slow(own, sync) => Fault::Slow(aim(*own), *sync),
             Fault::Full(own) => Fault::Full(aim(*own)),
             Fault::NoSnapshots(own) => Fault::NoSnapshots(aim(*own)),
+            Fault::Flaky(own, flakiness) => Fault::Flaky(aim(*own), *flakiness),
             Fault::DamageSnapshot(own) => Fault::DamageSnapshot(aim(*own)),
             Fault::RollBack(own) => Fault::RollBack(aim(*own)),
             Fault::Panics(own) => Fault::Panics(aim(*own)),

@@ -17,7 +17,6 @@ use super::cluster::links::Noise;
 use super::cluster::member::{Member, Standing};
 use super::cluster::turn::Turn;
 use super::failure::{Failure, fail};
-use crate::env::folder::Folder;
 use crate::storage::snapshots::is_snapshot;
 
 /// The number of changes of key files in a rotation.
@@ -194,6 +193,7 @@ impl Faults {
                 cluster.members[member].roles[0].disk.refuse_snapshots(true)
             }
             Fault::Fail(member) => cluster.fail_syncs(member),
+            Fault::Flaky(member, flakiness) => cluster.set_flakiness(member, Some(flakiness)),
             Fault::DamageSnapshot(member) if !is_changing => self.damage_snapshot(cluster, member),
             Fault::DamageSnapshot(_) | Fault::RotateKeys => {}
             Fault::Twice(member) => start_twice(cluster, member)?,
@@ -245,6 +245,7 @@ impl Faults {
             Fault::NoSnapshots(member) => {
                 cluster.members[member].roles[0].disk.refuse_snapshots(false)
             }
+            Fault::Flaky(member, _) => cluster.set_flakiness(member, None),
             Fault::DamageJournal(_) | Fault::Mistake(..) => {
                 if let Some(mistake) = self.mistake.take() {
                     mistake.undo(cluster)?;
@@ -281,7 +282,7 @@ impl Faults {
             return;
         }
         let disk = &member.roles[0].disk;
-        let mut names = disk.names().unwrap_or_default();
+        let mut names = disk.file_names();
         names.retain(|name| is_snapshot(name));
         // The last full snapshot is the one that other leaders fetch. It has the last name.
         let name = if self.random.bool() { names.pop() } else { self.random.choice(names) };

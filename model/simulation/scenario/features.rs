@@ -59,9 +59,11 @@ pub(super) fn draw(
         has_stranger: one_in(random, 8),
         intruder: None,
         has_forger: one_in(random, 5),
+        forger_garbles: false,
         // A user's workload may depend on the answers to its commands.
         has_application: application.is_none() && one_in(random, 4),
         backup_pause: one_in(random, 3).then_some(backup_pause),
+        backup_flakiness: None,
         has_watcher: one_in(random, 3),
         has_operator: one_in(random, 3),
         has_learners: cluster.has_spares() && !one_in(random, 3),

@@ -6,6 +6,7 @@
 mod coincidence;
 mod encryption;
 mod features;
+mod flaky_disks;
 pub mod hardware;
 pub mod shrinking;
 pub mod steering;
@@ -90,7 +91,7 @@ impl Scenario {
         if let Some(coincidence) = coincidence {
             coincidence.prepare(random, &mut cluster, &mut load);
         }
-        let (faults, healed_at) = timeline::draw(random, theme, coincidence, &cluster, &load);
+        let (mut faults, healed_at) = timeline::draw(random, theme, coincidence, &cluster, &load);
         if theme != Theme::Duel && !one_in(random, 4) {
             load.pace.bursts = timeline::bursts(random, &faults);
         }
@@ -106,6 +107,10 @@ impl Scenario {
         encryption::draw_certificates(random, &mut cluster, &load);
         // synod-etcd's members have both.
         cluster.has_one_port = one_in(random, if cluster.has_certificates { 2 } else { 6 });
+        load.forger_garbles = load.has_forger && one_in(random, 3);
+        if matches!(theme, Theme::Storms | Theme::Duel) && coincidence.is_none() {
+            flaky_disks::draw(random, &mut cluster, &mut load, &mut faults);
+        }
         let queries = application.map(|application| Arc::clone(&application.queries));
         Scenario { seed, theme, cluster, load, faults, healed_at, queries }
     }
@@ -210,6 +215,7 @@ impl Scenario {
             ("a client of another cluster", load.has_stranger),
             ("a client that must not write", load.intruder.is_some()),
             ("a client that poses as a member", load.has_forger),
+            ("frames that cannot be decoded", load.forger_garbles),
             ("tasks that share a client", load.has_application),
             ("backups", load.backup_pause.is_some()),
             ("a watcher", load.has_watcher),
