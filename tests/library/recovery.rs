@@ -1,14 +1,14 @@
 //! Tests of what a member finds in its data directory when it starts. The journal may be truncated, half created, or
 //! written by an earlier version. The directory may also have unrelated files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::common::{Temporary, identity, open, vote};
 use crate::env::folder::{Directory, Folder};
-use crate::model::simulation::cluster::disk::Disk;
+use crate::model::simulation::cluster::disk::{Disk, Flakiness};
 use crate::paxos::{
     Ballot, ClientId, Command, Decree, Instance, LeaderId, Record, RequestId, Vote,
 };
@@ -264,6 +264,23 @@ fn a_half_made_journal_is_made_again() {
             }
         }
     }
+}
+
+/// Any other error would tell the operator that the member has run, or that its files are damaged.
+#[test]
+fn a_failed_read_of_a_new_journal_is_reported_as_such() {
+    let disk = Disk::default();
+    make(&disk).unwrap();
+    let flakiness = Flakiness { percent: 20, spares_journal: false };
+    disk.set_flakiness(Some((flakiness, fastrand::Rng::with_seed(1))));
+    let mut unread = BTreeSet::new();
+    for _ in 0..200 {
+        match is_made(&disk, &identity()) {
+            Err(JournalError::Io { what, .. }) => _ = unread.insert(what),
+            made => assert!(matches!(made, Ok(true)), "{made:?}"),
+        }
+    }
+    assert!(unread.contains("identity") && unread.contains("peers"), "{unread:?}");
 }
 
 #[test]

@@ -17,7 +17,7 @@ use thiserror::Error;
 use tracing::warn;
 
 use super::identity::{
-    FIRST, IDENTITY, JournalId, Label, LabelFile, Listing, Owner, SEGMENTS, bind, new_label,
+    FIRST, IDENTITY, JournalId, Label, LabelFile, Listing, Owner, PEERS, SEGMENTS, bind, new_label,
     read_label, segment_name, write_label,
 };
 use super::peers::has_joined;
@@ -525,7 +525,8 @@ fn create_as(
 pub fn is_made(folder: &dyn Folder, identity: &Label) -> Result<bool, JournalError> {
     let listing = list(folder)?;
     if listing.identity {
-        let unused = read(folder, Some(identity))?.is_unused() && !has_joined(folder);
+        let unused =
+            read(folder, Some(identity))?.is_unused() && !has_joined(folder).map_err(at(PEERS))?;
         return if unused { Ok(true) } else { Err(JournalError::Exists(IDENTITY.to_owned())) };
     }
     if let Some(trace) = listing.trace() {

@@ -78,11 +78,11 @@ const VERSION: u32 = 3;
 /// file costs one disk sync, in addition to the disk syncs of the journal.
 pub const LAG: Duration = Duration::from_secs(2);
 
-/// True if the role has ever taken part. The result is also true if the file exists but cannot be read.
-pub(super) fn has_joined(folder: &dyn Folder) -> bool {
+/// True if the role has ever taken part. The result is also true if the file is damaged.
+pub(super) fn has_joined(folder: &dyn Folder) -> io::Result<bool> {
     match folder.read(FILE, MAX_TEXT) {
-        Err(error) => error.kind() != io::ErrorKind::NotFound,
-        Ok(bytes) => Known::decode(&bytes).map_or(true, |known| known.joined),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        read => Ok(Known::decode(&read?).map_or(true, |known| known.joined)),
     }
 }
 
