@@ -18,8 +18,8 @@ use crate::model::simulation::cluster::machines::Program;
 use crate::model::simulation::cluster::settings::Settings;
 use crate::model::simulation::mutants::ShellFault;
 use crate::paxos::{
-    AnyStateMachine, Command, Context, Instance, Message, Outcome, RequestId, RestoreError,
-    StateMachine,
+    AnyStateMachine, ClientId, Command, Context, Instance, Message, Outcome, RequestId,
+    RestoreError, Stance, StateMachine,
 };
 use crate::status::Report;
 use crate::storage::disk_machine::{DiskError, DiskMachine};
@@ -125,6 +125,32 @@ fn a_primary_that_has_applied_nothing_yet_takes_few_commands() {
         most = most.max(cluster.leader(0).unanswered(false).0);
     }
     assert!((2..=32).contains(&most), "{most}");
+}
+
+/// Once it wins, it proposes them all. Later commands would wait until those are applied.
+#[test]
+fn a_candidate_takes_as_few_commands_as_a_primary() {
+    let mut cluster = taking([80 * MILLI; 3], None);
+    for member in 1..3 {
+        cluster.slow_down(member, 100 * MILLI);
+    }
+    cluster.kill(0);
+    let candidate = |cluster: &Script| {
+        (1..3).find(|member| matches!(cluster.leader(*member).stance(), Stance::Candidate(_)))
+    };
+    cluster.until(|cluster| candidate(cluster).is_some());
+    let member = candidate(&cluster).unwrap();
+    let put = KvCommand::Put { key: b"key".to_vec(), value: Vec::new() }.encode().unwrap();
+    for sequence in 0..300 {
+        let id = RequestId { client: ClientId::original(7), sequence };
+        let command = Command { id, acknowledged: 0, payload: put.clone().into() };
+        cluster.send(member, &Message::Request(command));
+    }
+    cluster.pass(20 * MILLI);
+    let leader = cluster.leader(member);
+    assert!(matches!(leader.stance(), Stance::Candidate(_)));
+    let (taken, _) = leader.unanswered(false);
+    assert!((2..=32).contains(&taken), "{taken}");
 }
 
 #[test]

@@ -249,8 +249,9 @@ impl Clients {
             None => (0, 0),
         };
         let mut requests = max_requests.saturating_sub(unanswered.max(passed));
-        // Limit only a primary by the speed of its state machine. A follower just redirects the client.
-        if view.is_primary() {
+        // The speed of the state machine limits a candidate too, which proposes all that it has taken once it wins. A
+        // follower just redirects the client.
+        if view.leader().is_some_and(|leader| leader.stance().ballot().is_some()) {
             requests = requests.min(lane.rate.max_requests.saturating_sub(unanswered));
         }
         // Reads that members send for themselves skip this queue, but count as in flight. They could use up the limit for
