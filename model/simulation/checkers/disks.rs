@@ -91,6 +91,10 @@ impl DiskChecker {
             }
             self.check_power_cut(&home, role)?;
         }
+        // A leader that overlooks a failed sync relies on a snapshot that is not durable, but only until the next sync.
+        if turn.before.kept < turn.after.kept && role.disk.is_flaky() {
+            self.check_power_cut(&home, role)?;
+        }
         role.disk.watch(self.next_watch(role.kind));
         Ok(())
     }

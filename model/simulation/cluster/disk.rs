@@ -38,10 +38,22 @@ pub struct Slowness {
 /// A fault that lets single system calls fail, also those that only read. The next call may succeed again.
 #[derive(Clone, Copy, Debug)]
 pub struct Flakiness {
-    /// The percentage of calls that fail.
+    /// The only kind of call that fails; `None` if all kinds do.
+    pub only: Option<Call>,
+    /// The percentage of those calls that fail.
     pub percent: u32,
     /// True if only calls for snapshots and for the folder itself fail. A member ends at the first error of its journal.
     pub spares_journal: bool,
+}
+
+/// A kind of system call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Call {
+    /// Lists the folder, or opens, measures or reads a file.
+    Read,
+    /// Makes, writes, renames or deletes a file.
+    Write,
+    Sync,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -153,24 +165,25 @@ impl State {
     }
 
     /// Fails now and then if the disk is flaky. `name` is `None` if the call concerns the folder itself.
-    fn flake(&mut self, name: Option<&str>) -> io::Result<()> {
+    fn flake(&mut self, call: Call, name: Option<&str>) -> io::Result<()> {
         let Some((flakiness, random)) = &mut self.flakiness else { return Ok(()) };
         let is_spared =
             flakiness.spares_journal && name.is_some_and(|name| !is_snapshot_file(name));
-        if !is_spared && random.u32(..100) < flakiness.percent {
+        let may_fail = !is_spared && flakiness.only.is_none_or(|only| only == call);
+        if may_fail && random.u32(..100) < flakiness.percent {
             return Err(io::Error::other("the disk is flaky"));
         }
         Ok(())
     }
 
     /// Like [`flake`](Self::flake), for a call on an open file.
-    fn flake_open(&mut self, file: usize) -> io::Result<()> {
+    fn flake_open(&mut self, call: Call, file: usize) -> io::Result<()> {
         if self.flakiness.is_none() {
             return Ok(());
         }
         let named = self.names.iter().find(|(_, named)| **named == file);
         let name = named.map(|(name, _)| name.clone()).unwrap_or_default();
-        self.flake(Some(&name))
+        self.flake(call, Some(&name))
     }
 
     /// Lets the time pass that it takes to read so many bytes of this file, if it is a snapshot.
@@ -491,13 +504,14 @@ impl Disk {
     /// Makes a system call for the file with this name, or for the folder itself.
     fn call<T>(
         &self,
+        kind: Call,
         name: Option<&str>,
         call: impl FnOnce(&mut State) -> io::Result<T>,
     ) -> io::Result<T> {
         self.help();
         let mut state = locked(&self.state);
         state.call()?;
-        state.flake(name)?;
+        state.flake(kind, name)?;
         call(&mut state)
     }
 
@@ -576,13 +590,13 @@ impl Drop for Scheduled {
 
 impl Folder for Disk {
     fn names(&self) -> io::Result<Vec<String>> {
-        locked(&self.state).flake(None)?;
+        locked(&self.state).flake(Call::Read, None)?;
         Ok(self.file_names())
     }
 
     fn read(&self, name: &str, most: usize) -> io::Result<Vec<u8>> {
         let state = &mut *locked(&self.state);
-        state.flake(Some(name))?;
+        state.flake(Call::Read, Some(name))?;
         let file = state.named(name)?;
         let is_cut = state.fault == Some(ShellFault::SegmentCut) && name.starts_with("journal-");
         let bytes = &state.contents(file)?.cached;
@@ -594,7 +608,7 @@ impl Folder for Disk {
 
     fn length(&self, name: &str) -> io::Result<u64> {
         let state = &mut *locked(&self.state);
-        state.flake(Some(name))?;
+        state.flake(Call::Read, Some(name))?;
         state.read_snapshot(name, 1024);
         let file = state.named(name)?;
         Ok(state.contents(file)?.cached.len() as u64)
@@ -602,7 +616,7 @@ impl Folder for Disk {
 
     fn read_part(&self, name: &str, from: u64, most: usize) -> io::Result<Vec<u8>> {
         let state = &mut *locked(&self.state);
-        state.flake(Some(name))?;
+        state.flake(Call::Read, Some(name))?;
         // Only other leaders and clients read files in pieces of this size.
         if from > 0 && most as u64 == PIECE && state.fault == Some(ShellFault::FetchedRemoved) {
             return Err(io::ErrorKind::NotFound.into());
@@ -615,7 +629,7 @@ impl Folder for Disk {
     }
 
     fn make(&mut self, name: &str) -> io::Result<Box<dyn Medium>> {
-        let file = self.call(Some(name), |state| {
+        let file = self.call(Call::Write, Some(name), |state| {
             if state.refuses_snapshots && name.starts_with(PREFIX) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
@@ -629,12 +643,12 @@ impl Folder for Disk {
     }
 
     fn open(&mut self, name: &str) -> io::Result<Box<dyn Medium>> {
-        let file = self.call(Some(name), |state| state.named(name))?;
+        let file = self.call(Call::Read, Some(name), |state| state.named(name))?;
         Ok(self.file(file))
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
-        self.call(Some(from), |state| {
+        self.call(Call::Write, Some(from), |state| {
             let file = state.named(from)?;
             state.keep_a_copy(to.starts_with("journal") || is_snapshot(to));
             state.rename(vec![(from.to_owned(), None), (to.to_owned(), Some(file))]);
@@ -643,7 +657,7 @@ impl Folder for Disk {
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
-        self.call(Some(name), |state| {
+        self.call(Call::Write, Some(name), |state| {
             state.named(name)?;
             state.rename(vec![(name.to_owned(), None)]);
             state.keep_a_copy(true);
@@ -654,7 +668,7 @@ impl Folder for Disk {
     /// If a sync of the folder fails, it is uncertain until the next successful sync whether the renames survive a
     /// power cut.
     fn sync(&mut self) -> io::Result<()> {
-        self.call(None, |state| {
+        self.call(Call::Sync, None, |state| {
             if state.fault != Some(ShellFault::FolderNotSynced) {
                 state.renames.clear();
                 state.durable_names.clone_from(&state.names);
@@ -674,7 +688,7 @@ impl Medium for DiskFile {
     fn write_at(&mut self, offset: usize, bytes: &[u8]) -> io::Result<()> {
         self.disk.help();
         let state = &mut *locked(&self.disk.state);
-        let result = state.call().and_then(|()| state.flake_open(self.file));
+        let result = state.call().and_then(|()| state.flake_open(Call::Write, self.file));
         let (is_full, fault) = (state.is_full, state.fault);
         let copies = state.copies_on_write;
         let contents = state.contents(self.file)?;
@@ -701,7 +715,7 @@ impl Medium for DiskFile {
         let result = if failed {
             Err(io::Error::other("the disk has failed"))
         } else {
-            state.call().and_then(|()| state.flake_open(self.file))
+            state.call().and_then(|()| state.flake_open(Call::Sync, self.file))
         };
         if let Some((clock, time)) = &state.sync_takes {
             clock.pass_until(state.stalls_until);

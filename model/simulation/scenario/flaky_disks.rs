@@ -2,12 +2,13 @@
 
 use fastrand::Rng;
 
+use crate::env::buggify::{Buggify, Site};
 use crate::model::simulation::clients::Load;
-use crate::model::simulation::cluster::disk::Flakiness;
+use crate::model::simulation::cluster::disk::{Call, Flakiness};
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::settings::Settings;
 use crate::model::simulation::faults::fault::{Fault, Planned};
-use crate::model::simulation::random::{magnitude, one_in, up_to};
+use crate::model::simulation::random::{magnitude, one_in, one_of, up_to};
 
 pub(super) fn draw(
     random: &mut Rng,
@@ -31,11 +32,21 @@ pub(super) fn draw(
         }
     }
     faults.sort_by_key(|planned| planned.at);
-    load.backup_flakiness = Some(Flakiness { spares_journal: false, ..draw_flakiness(random) });
+    // A client only writes a backup, and syncs it once.
+    let only = Some(one_of(random, &[Call::Write, Call::Sync, Call::Sync]));
+    load.backup_flakiness = Some(Flakiness { only, percent: 30, spares_journal: false });
+    // The states of most runs are too small for increments, which take other calls than full snapshots.
+    if random.bool() {
+        cluster.buggify = Buggify::of(cluster.buggify.sites().chain([Site::SmallIncrements]));
+    }
     // A replay would not meet the same errors.
     cluster.records = false;
 }
 
+/// If every kind of call can fail, a task seldom gets as far as its syncs.
 fn draw_flakiness(random: &mut Rng) -> Flakiness {
-    Flakiness { percent: magnitude(random, 1, 30) as u32, spares_journal: !one_in(random, 4) }
+    let only = (!one_in(random, 3))
+        .then(|| one_of(random, &[Call::Read, Call::Write, Call::Sync, Call::Sync]));
+    let percent = if only.is_some() { random.u32(10..60) } else { magnitude(random, 1, 30) as u32 };
+    Flakiness { only, percent, spares_journal: !one_in(random, 4) }
 }
