@@ -271,7 +271,7 @@ fn a_half_made_journal_is_made_again() {
 fn a_failed_read_of_a_new_journal_is_reported_as_such() {
     let disk = Disk::default();
     make(&disk).unwrap();
-    let flakiness = Flakiness { percent: 20, spares_journal: false };
+    let flakiness = Flakiness { only: None, percent: 20, spares_journal: false };
     disk.set_flakiness(Some((flakiness, fastrand::Rng::with_seed(1))));
     let mut unread = BTreeSet::new();
     for _ in 0..200 {
