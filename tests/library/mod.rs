@@ -15,6 +15,7 @@ mod elections;
 mod encrypted;
 mod engine;
 mod explorer;
+mod flaky_disks;
 pub(crate) mod fuzz;
 mod health;
 mod host;

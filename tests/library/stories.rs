@@ -1,6 +1,5 @@
 //! Rare cases that the simulator has found, each as a script that asserts that its case has happened.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -14,7 +13,7 @@ use crate::model::paxos::mutants::mutant;
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::administrator::Plan;
 use crate::model::simulation::clients::client::Pace;
-use crate::model::simulation::cluster::disk::{Call, Disk, Flakiness};
+use crate::model::simulation::cluster::disk::Disk;
 use crate::model::simulation::cluster::links::Noise;
 use crate::model::simulation::cluster::machines::{Features, Program};
 use crate::model::simulation::cluster::member::Member;
@@ -22,7 +21,7 @@ use crate::model::simulation::cluster::role::Role;
 use crate::model::simulation::cluster::settings::{Machine, Settings};
 use crate::model::simulation::mutants::ShellFault;
 use crate::paxos::{Instance, Limits};
-use crate::storage::snapshots::{INCREMENT_PREFIX, RETRY_AFTER, Transfer, is_snapshot};
+use crate::storage::snapshots::{RETRY_AFTER, Transfer, is_snapshot};
 
 /// The number of the spare machine of [`with_spare`].
 const SPARE: usize = 3;
@@ -715,31 +714,4 @@ fn a_pre_vote_tells_an_acceptor_of_the_epoch_that_it_has_missed() {
     cluster.pass(SECOND);
     cluster.start(2);
     assert!(cluster.put() < SECOND);
-}
-
-/// While a disk is flaky, the checkers cut the power of a copy whenever its leader counts a snapshot as durable.
-#[test]
-fn a_leader_relies_on_no_increment_whose_sync_has_failed() {
-    let mut settings = members(3);
-    settings.limits.snapshot = 500;
-    settings.buggify = Buggify::of([Site::SmallIncrements, Site::EarlySnapshotRetries]);
-    let mut cluster = Script::new(settings);
-    cluster.elect(0);
-    let flakiness = Flakiness { only: Some(Call::Sync), percent: 20, spares_journal: true };
-    cluster.set_flakiness(1, Some(flakiness));
-    cluster.add_load(10 * MILLI);
-
-    let mut unsynced = BTreeSet::new();
-    // A compaction mostly follows at once, and its sync would hide the mistake. So it takes several failures.
-    while unsynced.len() < 8 {
-        cluster.until(|cluster| {
-            let disk = &cluster.members[1].roles[0].disk;
-            let durable = disk.cut_power(|_| false).file_names();
-            let is_unsynced =
-                |name: &String| name.starts_with(INCREMENT_PREFIX) && !durable.contains(name);
-            disk.file_names().into_iter().filter(is_unsynced).any(|name| unsynced.insert(name))
-        });
-    }
-    cluster.set_flakiness(1, None);
-    cluster.finish();
 }

@@ -89,10 +89,10 @@ impl DiskChecker {
             for copy in &turn.copies.at_names {
                 home.restart_within_turn(role, copy, &turn.before)?;
             }
-            self.check_power_cut(&home, role)?;
         }
         // A leader that overlooks a failed sync relies on a snapshot that is not durable, but only until the next sync.
-        if turn.before.kept < turn.after.kept && role.disk.is_flaky() {
+        let may_overlook = turn.before.kept < turn.after.kept && role.disk.has_flaked();
+        if turn.copies.has_renamed || may_overlook {
             self.check_power_cut(&home, role)?;
         }
         role.disk.watch(self.next_watch(role.kind));

@@ -70,10 +70,9 @@ impl FileChecker {
 
     fn check_deletions(&mut self, cluster: &Cluster, turn: &Turn) -> Result<(), Failure> {
         let role = cluster.role_at(turn.place);
-        if role.disk.is_flaky() {
-            // A deletion may fail. A later snapshot must make up for it.
+        if role.disk.has_flaked() {
+            // Old files stay if a listing, a sync or a removal fails. A later snapshot must make up for it.
             self.last_full.remove(&turn.place);
-            return Ok(());
         }
         if turn.after.kept <= turn.before.kept {
             return Ok(());
@@ -92,7 +91,8 @@ impl FileChecker {
             || ends(&names, INCREMENT_PREFIX).iter().any(|end| *end <= oldest)
             || ends(&names, CHECKPOINT_PREFIX).len() > KEPT_CHECKPOINTS;
         let temporary = names.iter().filter(|name| is_temporary(name)).count();
-        if has_new_full && keeps_old || temporary > MAX_TEMPORARY {
+        let keeps_temporary = temporary > MAX_TEMPORARY && !role.disk.has_failed_removal();
+        if has_new_full && keeps_old || keeps_temporary {
             fail!("{} keeps files that nobody needs: {}", role.party, names.join(", "));
         }
         Ok(())

@@ -18,12 +18,12 @@ use crate::env::folder::Folder;
 use crate::membership::party::Party;
 use crate::model::simulation::checkers::ledger::{Claim, Ledger};
 use crate::model::simulation::cluster::Cluster;
-use crate::model::simulation::cluster::disk::{Disk, Flakiness};
+use crate::model::simulation::cluster::disk::{Call, Disk, Flakiness};
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::{Failure, fail};
-use crate::model::simulation::random::up_to;
+use crate::model::simulation::random::{one_of, up_to};
 use crate::paxos::{AnyStateMachine, Instance};
 use crate::storage::snapshots::{SnapshotFile, Transfer};
 
@@ -47,7 +47,7 @@ pub struct BackupClient {
     begins_at: Time,
     /// The maximum pause between two backups.
     pause: Duration,
-    flakiness: Option<Flakiness>,
+    has_flaky_disk: bool,
     /// The number of complete backups since the faults ended; `None` while there are faults.
     last: Option<u64>,
 }
@@ -87,7 +87,7 @@ impl BackupClient {
             current: None,
             begins_at: Time::ZERO,
             pause,
-            flakiness: load.backup_flakiness,
+            has_flaky_disk: load.has_flaky_backups,
             last: None,
         })
     }
@@ -95,7 +95,7 @@ impl BackupClient {
     /// Tells the client that the faults have ended. From now on, a backup must succeed.
     pub(super) fn conclude(&mut self) {
         self.last = Some(0);
-        self.flakiness = None;
+        self.has_flaky_disk = false;
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -201,7 +201,12 @@ impl BackupClient {
         let Some(leader) = self.random.choice(leaders) else { return Ok(()) };
         let mut disk = Disk::default();
         let file = (Path::new(NAME), disk.make(NAME)?);
-        disk.set_flakiness(self.flakiness.map(|flakiness| (flakiness, self.random.fork())));
+        if self.has_flaky_disk {
+            // A client only writes a backup, and syncs it once.
+            let only = Some(one_of(&mut self.random, &[Call::Write, Call::Sync, Call::Sync]));
+            let flakiness = Flakiness { only, percent: 50, spares_journal: false };
+            disk.set_flakiness(Some((flakiness, self.random.fork())));
+        }
         let download =
             Download::new(("the leader", below), file, (TIMEOUT, self.socket.clock.now()))
                 .over(&self.net)
@@ -231,7 +236,7 @@ impl Current {
     /// flaky disk.
     fn finish(mut self, machine: &AnyStateMachine) -> Result<Option<Claim>, Failure> {
         match self.download.finish() {
-            Err(_) if self.disk.is_flaky() => return Ok(None),
+            Err(_) if self.disk.has_flaked() => return Ok(None),
             finished => finished.map_err(Failure::new)?,
         }
         // The download syncs only the file, and leaves its name to the caller.

@@ -44,7 +44,6 @@ use self::watcher::Watcher;
 use super::checkers::Checkers;
 use super::checkers::progress::Wait;
 use super::cluster::Cluster;
-use super::cluster::disk::Flakiness;
 use super::cluster::endpoint::Place;
 use super::cluster::environment::Time;
 use super::cluster::keys::Holder;
@@ -73,8 +72,8 @@ pub struct Load {
     pub has_application: bool,
     /// The maximum pause between two backups; `None` if there are none.
     pub backup_pause: Option<Duration>,
-    /// How the disk for the backups fails, until the faults end.
-    pub backup_flakiness: Option<Flakiness>,
+    /// True if the disk for the backups is flaky, until the faults end.
+    pub has_flaky_backups: bool,
     pub has_watcher: bool,
     pub has_operator: bool,
     /// True if the administrator lets new members begin as learners, and tells primaries to hand over. There is an

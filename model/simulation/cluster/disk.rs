@@ -85,6 +85,10 @@ struct State {
     refuses_snapshots: bool,
     sync_fails: bool,
     flakiness: Option<(Flakiness, Rng)>,
+    /// True once a call has failed since the disk became flaky.
+    has_flaked: bool,
+    /// True once a removal has failed since then.
+    has_failed_removal: bool,
     lock: Weak<()>,
     /// True once a snapshot of another leader has come to this disk.
     has_fetched: bool,
@@ -171,6 +175,7 @@ impl State {
             flakiness.spares_journal && name.is_some_and(|name| !is_snapshot_file(name));
         let may_fail = !is_spared && flakiness.only.is_none_or(|only| only == call);
         if may_fail && random.u32(..100) < flakiness.percent {
+            self.has_flaked = true;
             return Err(io::Error::other("the disk is flaky"));
         }
         Ok(())
@@ -411,11 +416,20 @@ impl Disk {
 
     /// Makes the disk flaky, or reliable again. The generator decides which calls fail.
     pub fn set_flakiness(&self, flakiness: Option<(Flakiness, Rng)>) {
-        locked(&self.state).flakiness = flakiness;
+        let mut state = locked(&self.state);
+        state.flakiness = flakiness;
+        state.has_flaked = false;
+        state.has_failed_removal = false;
     }
 
-    pub fn is_flaky(&self) -> bool {
-        locked(&self.state).flakiness.is_some()
+    /// Returns true if the disk is flaky, and has shown it.
+    pub fn has_flaked(&self) -> bool {
+        locked(&self.state).has_flaked
+    }
+
+    /// Returns true if the disk is flaky, and has failed to remove a file.
+    pub fn has_failed_removal(&self) -> bool {
+        locked(&self.state).has_failed_removal
     }
 
     pub fn has_room(&self) -> bool {
@@ -657,12 +671,15 @@ impl Folder for Disk {
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
-        self.call(Call::Write, Some(name), |state| {
+        let removed = self.call(Call::Write, Some(name), |state| {
             state.named(name)?;
             state.rename(vec![(name.to_owned(), None)]);
             state.keep_a_copy(true);
             Ok(())
-        })
+        });
+        let mut state = locked(&self.state);
+        state.has_failed_removal |= state.has_flaked && state.names.contains_key(name);
+        removed
     }
 
     /// If a sync of the folder fails, it is uncertain until the next successful sync whether the renames survive a

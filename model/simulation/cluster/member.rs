@@ -194,7 +194,7 @@ impl Member {
             || self.is_tampered
             || self.has_damaged_snapshot
             || self.software.is_ailing
-            || self.disks().any(Disk::is_flaky)
+            || self.disks().any(Disk::has_flaked)
             || self.is_slowed(now);
         self.is_up() && !is_hindered && self.disks().all(Disk::has_room)
     }

@@ -4,8 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use super::agenda::Due;
-use super::disk::Flakiness;
-use super::disk::Slowness;
+use super::disk::{Flakiness, Slowness};
 use super::environment::Time;
 use super::exit::{Cause, Exit};
 use super::member::{Launch, Standing, StartOptions};

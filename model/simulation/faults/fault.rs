@@ -113,7 +113,6 @@ impl Fault {
             Fault::Slow(own, sync) => Fault::Slow(aim(*own), *sync),
             Fault::Full(own) => Fault::Full(aim(*own)),
             Fault::NoSnapshots(own) => Fault::NoSnapshots(aim(*own)),
-            Fault::Flaky(own, flakiness) => Fault::Flaky(aim(*own), *flakiness),
             Fault::DamageSnapshot(own) => Fault::DamageSnapshot(aim(*own)),
             Fault::RollBack(own) => Fault::RollBack(aim(*own)),
             Fault::Panics(own) => Fault::Panics(aim(*own)),

@@ -63,7 +63,7 @@ pub(super) fn draw(
         // A user's workload may depend on the answers to its commands.
         has_application: application.is_none() && one_in(random, 4),
         backup_pause: one_in(random, 3).then_some(backup_pause),
-        backup_flakiness: None,
+        has_flaky_backups: false,
         has_watcher: one_in(random, 3),
         has_operator: one_in(random, 3),
         has_learners: cluster.has_spares() && !one_in(random, 3),

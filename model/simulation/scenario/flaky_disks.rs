@@ -32,9 +32,7 @@ pub(super) fn draw(
         }
     }
     faults.sort_by_key(|planned| planned.at);
-    // A client only writes a backup, and syncs it once.
-    let only = Some(one_of(random, &[Call::Write, Call::Sync, Call::Sync]));
-    load.backup_flakiness = Some(Flakiness { only, percent: 30, spares_journal: false });
+    load.has_flaky_backups = true;
     // The states of most runs are too small for increments, which take other calls than full snapshots.
     if random.bool() {
         cluster.buggify = Buggify::of(cluster.buggify.sites().chain([Site::SmallIncrements]));
@@ -46,7 +44,7 @@ pub(super) fn draw(
 /// If every kind of call can fail, a task seldom gets as far as its syncs.
 fn draw_flakiness(random: &mut Rng) -> Flakiness {
     let only = (!one_in(random, 3))
-        .then(|| one_of(random, &[Call::Read, Call::Write, Call::Sync, Call::Sync]));
+        .then(|| one_of(random, &[Call::Read, Call::Read, Call::Write, Call::Sync, Call::Sync]));
     let percent = if only.is_some() { random.u32(10..60) } else { magnitude(random, 1, 30) as u32 };
     Flakiness { only, percent, spares_journal: !one_in(random, 4) }
 }
