@@ -233,16 +233,12 @@ impl Snapshots {
             }
             Ok(None) => {}
             Err(SnapshotError::Outdated(outdated)) => return Err(outdated.into()),
-            Err(error) => {
-                // A snapshot task that keeps failing is logged without a rate limit, because it pauses between its
-                // attempts anyway.
-                match self.trouble() {
-                    Some(trouble) => {
-                        tracing::warn!("{}: {trouble}; it tries again", view.me.name())
-                    }
-                    None => self.warn_of_retry(&error, view),
-                }
-            }
+            // Other failures are followed by ever longer pauses, so only those of the disk need a rate limit.
+            Err(SnapshotError::File(_)) if !self.warnings.allows(view.now) => {}
+            Err(error) => match self.trouble() {
+                Some(trouble) => tracing::warn!("{}: {trouble}; it tries again", view.me.name()),
+                None => self.warn_of_retry(&error, view),
+            },
         }
         self.log_fetch(view);
         Ok(())

@@ -17,7 +17,7 @@ use crate::storage::epoch;
 use crate::storage::journal::disk::{JournalError, records};
 use crate::storage::journal::identity::{Label, PANICS};
 use crate::storage::journal::peers::check_machine;
-use crate::storage::snapshots::{SnapshotDir, SnapshotError, SnapshotFile};
+use crate::storage::snapshots::{LoadError, SnapshotDir, SnapshotError, SnapshotFile};
 
 /// The data directory of a member, which cannot start while this value lives.
 #[derive(Debug)]
@@ -84,14 +84,19 @@ impl StoppedMember {
         let path = self.data.join(RoleKind::Leader.name());
         let snapshots = SnapshotDir::new(&self.environment, &path, &self.cluster, machine);
         let last = if self.environment.is_folder(&path) { snapshots.last() } else { Ok(None) };
-        let last = last.map_err(|(file, source)| match source {
-            SnapshotError::Outdated(outdated) => MemberError::Unknown(outdated.to_string()),
-            SnapshotError::Damaged => MemberError::Unknown(format!(
+        let last = last.map_err(|error| match error {
+            LoadError::Folder(source) => MemberError::Folder { path, source },
+            LoadError::File(_, SnapshotError::Outdated(outdated)) => {
+                MemberError::Unknown(outdated.to_string())
+            }
+            LoadError::File(name, SnapshotError::Damaged) => MemberError::Unknown(format!(
                 "{} is damaged. Move it away, or leave it out of a copy of the disk, and try again: an \
                  earlier snapshot and the votes may have the whole state",
-                path.join(file).display()
+                path.join(name).display()
             )),
-            source => MemberError::Snapshot { path: path.join(file), source },
+            LoadError::File(name, source) => {
+                MemberError::Snapshot { path: path.join(name), source }
+            }
         })?;
         let last = match (last, self.cluster.begins) {
             (None, Some(begins)) if self.begins.exists() => SnapshotFile::at(&self.begins)

@@ -20,7 +20,7 @@ use crate::machine::kv::{KvCommand, KvStore};
 use crate::membership::identity::{ClusterId, ClusterIdentity};
 use crate::membership::party::Party;
 use crate::model::lab::cleanup::Scratch;
-use crate::model::simulation::cluster::disk::Disk;
+use crate::model::simulation::cluster::disk::{Call, Disk, Flakiness};
 use crate::model::simulation::cluster::environment::{Disks, Seeded, VirtualClock};
 use crate::paxos::executor::Sessions;
 use crate::paxos::learner::Learner;
@@ -32,8 +32,8 @@ use crate::paxos::{
 use crate::storage::disk_machine::{DiskError, DiskMachine};
 use crate::storage::history_hash::Chain;
 use crate::storage::snapshots::{
-    Fetch, History, MOST_HISTORIES, PIECE, SnapshotDir, SnapshotError, Snapshotter, Stored, Task,
-    Transfer,
+    Fetch, History, LoadError, MOST_HISTORIES, PIECE, SnapshotDir, SnapshotError, Snapshotter,
+    Stored, Task, Transfer,
 };
 
 fn cluster(id: u128) -> Arc<ClusterIdentity> {
@@ -159,7 +159,7 @@ fn a_snapshot_of_another_cluster_is_refused() {
     put(&shelf, &stored(40, 50));
     let store = AnyStateMachine::new(KvStore::default());
     let other = SnapshotDir::new(&environment, Path::new("/data"), &cluster(8), &store);
-    let (_, refused) = other.last().unwrap_err();
+    let Err(LoadError::File(_, refused)) = other.last() else { panic!("it is not refused") };
     assert!(matches!(refused, SnapshotError::Foreign(_)), "{refused}");
 }
 
@@ -290,6 +290,9 @@ struct Pair {
     giver: Snapshotter,
     taker: Snapshotter,
     giver_disk: Disk,
+    taker_disk: Disk,
+    /// The time that passes for each question of the second leader.
+    round_trip: Duration,
     clock: VirtualClock,
     /// While this is true, the second leader's machine does not open after a restore.
     is_full: Arc<AtomicBool>,
@@ -299,6 +302,7 @@ struct Pair {
 #[derive(Debug, Default)]
 struct Attempts {
     fetches: usize,
+    questions: u32,
     failures: usize,
     is_restored: bool,
 }
@@ -358,6 +362,8 @@ impl Pair {
             giver: Snapshotter::new(from.shelf),
             taker: Snapshotter::new(shelf),
             giver_disk: from.disk,
+            taker_disk: to.disk,
+            round_trip: Duration::ZERO,
             clock: to.clock,
             is_full,
         }
@@ -374,6 +380,8 @@ impl Pair {
                     assert_eq!(self.taker.progress().unwrap().task, Task::Fetch);
                 }
                 attempts.fetches += usize::from(matches!(question, Transfer::Ask { at: 0, .. }));
+                attempts.questions += 1;
+                self.clock.pass(self.round_trip);
                 for piece in answers(&mut self.giver, a_leader(), question) {
                     self.taker.hear(Id::from(0), piece, known).unwrap();
                 }
@@ -402,6 +410,41 @@ fn a_failed_restore_keeps_its_file_and_backs_off() {
     let attempts = pair.run(30);
     assert!(attempts.is_restored && attempts.fetches == 0, "{attempts:?}");
     assert_eq!(pair.taker.trouble(), None);
+}
+
+fn fail_all(call: Call, disk: &Disk) {
+    let flakiness = Flakiness { only: Some(call), percent: 100, spares_journal: true };
+    disk.set_flakiness(Some((flakiness, fastrand::Rng::with_seed(1))));
+}
+
+#[test]
+fn a_small_snapshot_is_restored_within_a_second_after_the_disk_is_mended() {
+    let mut pair = Pair::new();
+    fail_all(Call::Sync, &pair.taker_disk);
+    let attempts = pair.run(20);
+    assert!((20..50).contains(&attempts.failures), "{attempts:?}");
+    pair.taker_disk.set_flakiness(None);
+    assert!(pair.run(1).is_restored);
+}
+
+#[test]
+fn a_failing_disk_leaves_most_of_a_slow_link_to_others() {
+    let mut pair = Pair::new();
+    fail_all(Call::Sync, &pair.taker_disk);
+    pair.run(5);
+    pair.round_trip = Duration::from_millis(50);
+    let began = pair.clock.elapsed();
+    let attempts = pair.run(100);
+    let (fetching, all) = (attempts.questions * pair.round_trip, pair.clock.elapsed() - began);
+    assert!(attempts.fetches > 5 && 4 * fetching < all, "{attempts:?} in {all:?}");
+}
+
+#[test]
+fn a_folder_that_cannot_be_listed_is_not_taken_for_a_damaged_file() {
+    let Machine { disk, shelf, .. } = machine();
+    put(&shelf, &stored(10, 0));
+    fail_all(Call::Read, &disk);
+    assert!(matches!(shelf.last(), Err(LoadError::Folder(_))));
 }
 
 #[test]
@@ -1124,7 +1167,8 @@ fn a_damaged_increment_is_named_or_gives_the_right_state() {
     for at in 0..whole.len() {
         disk.corrupt(&name, |bytes| bytes[at] ^= 1 << (at % 8));
         assert!(
-            shelf.last().is_err_and(|(file, _)| file == name) || leader.is_on(&shelf),
+            matches!(shelf.last(), Err(LoadError::File(file, _)) if file == name)
+                || leader.is_on(&shelf),
             "byte {at}"
         );
         disk.corrupt(&name, |bytes| bytes.truncate(at));

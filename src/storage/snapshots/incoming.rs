@@ -18,8 +18,14 @@ const FIRST_RESTORE_PAUSE: Limit<Duration> =
     Limit::new(Duration::from_secs(2), Site::FailedRestores, Duration::from_millis(50));
 const MAX_RESTORE_PAUSE: Duration = Duration::from_secs(30);
 
-/// The first pause if the file was damaged. It is short, because another leader probably has a sound one.
-const FIRST_DAMAGE_PAUSE: Duration = Duration::from_millis(125);
+/// The first pause if the file was damaged, or a system call has failed. It is short, because another leader probably
+/// has a sound file, and the next call may succeed.
+const FIRST_SHORT_PAUSE: Duration = Duration::from_millis(125);
+
+/// Only another attempt shows whether a disk is mended. So after a failed system call, the pause is at most this many
+/// times as long as the attempt, which leaves most of the link to others. But it may always grow to [`CHEAP_PAUSE`].
+const PAUSE_PER_ATTEMPT: u32 = 4;
+const CHEAP_PAUSE: Duration = Duration::from_millis(500);
 
 /// The interval at which the leader checks whether a background thread has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -29,6 +35,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub(super) struct Setbacks {
     /// The first instance after the last snapshot that the leader has tried to fetch.
     until: Instance,
+    /// When that fetch has begun.
+    began_at: Option<Instant>,
     /// Why the file cannot be written.
     pub(super) fetch: Option<Trouble>,
     pub(super) restore: Option<Trouble>,
@@ -52,12 +60,16 @@ impl Setbacks {
     }
 
     fn on_failed_restore(&mut self, error: &SnapshotError, now: Instant, buggify: Buggify) {
-        let earlier = self.failed_restores();
-        let first_pause = match error {
-            SnapshotError::Damaged => FIRST_DAMAGE_PAUSE,
-            _ => buggify.limit(FIRST_RESTORE_PAUSE),
+        let growth = 2_u32.saturating_pow(self.failed_restores());
+        let pause = match error {
+            SnapshotError::Damaged => FIRST_SHORT_PAUSE.saturating_mul(growth),
+            SnapshotError::File(_) => {
+                let attempt = now - self.began_at.unwrap_or(now);
+                let longest = CHEAP_PAUSE.max(PAUSE_PER_ATTEMPT * attempt);
+                FIRST_SHORT_PAUSE.saturating_mul(growth).min(longest)
+            }
+            _ => buggify.limit(FIRST_RESTORE_PAUSE).saturating_mul(growth),
         };
-        let pause = first_pause.saturating_mul(2_u32.saturating_pow(earlier));
         self.rests_until = Some(now + pause.min(MAX_RESTORE_PAUSE));
         Trouble::note(&mut self.restore, Task::Restore, error);
     }
@@ -127,6 +139,7 @@ impl Snapshotter {
                 }
                 let former = self.incoming.take();
                 self.setbacks.until = until;
+                self.setbacks.began_at = Some(now);
                 let file = self.setbacks.on_write(dir.begin(until))?;
                 let fetch = Fetch::new(until, bytes, file, from, now).buggified(dir.buggify());
                 let fetch = match former {

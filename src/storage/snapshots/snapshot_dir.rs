@@ -207,22 +207,19 @@ impl SnapshotDir {
         Ok(all)
     }
 
-    /// Reads the last full snapshot, if there is one, and applies the increments after it. An error is returned
-    /// together with the name of its file.
-    pub fn last(&self) -> Result<Option<Stored>, (String, SnapshotError)> {
+    /// Reads the last full snapshot, if there is one, and applies the increments after it.
+    pub fn last(&self) -> Result<Option<Stored>, LoadError> {
         let folder = self.folder();
-        let ends = Self::ends(&*folder).map_err(|error| (PREFIX.to_owned(), error.into()))?;
+        let ends = Self::ends(&*folder).map_err(LoadError::Folder)?;
         let Some(name) = ends.first().copied().map(name) else { return Ok(None) };
-        let full = self.read(&name, &Progress::default()).map_err(|error| (name, error))?;
+        let full =
+            self.read(&name, &Progress::default()).map_err(|error| LoadError::File(name, error))?;
         self.with_increments(full).map(Some)
     }
 
-    pub(super) fn with_increments(
-        &self,
-        mut last: Stored,
-    ) -> Result<Stored, (String, SnapshotError)> {
+    pub(super) fn with_increments(&self, mut last: Stored) -> Result<Stored, LoadError> {
         let later = Self::increments_from(&*self.folder(), last.snapshot.until);
-        let later = later.map_err(|error| (PREFIX.to_owned(), error.into()))?;
+        let later = later.map_err(LoadError::Folder)?;
         let mut log = ProgressLog::new(self.environment.now());
         for (done, instances) in later.iter().enumerate() {
             if log.is_due(self.environment.now()) {
@@ -231,7 +228,7 @@ impl SnapshotDir {
             }
             last = self
                 .follow(last, instances)
-                .map_err(|error| (increment::name(instances), error))?;
+                .map_err(|error| LoadError::File(increment::name(instances), error))?;
         }
         Ok(last)
     }
@@ -599,6 +596,15 @@ impl SnapshotError {
     pub(super) fn of_unknown_version(version: u32) -> Self {
         if version < 256 { SnapshotError::Newer(version) } else { SnapshotError::Damaged }
     }
+}
+
+/// Why a leader's last state cannot be loaded from its folder.
+#[derive(Debug)]
+pub enum LoadError {
+    /// The folder cannot be listed.
+    Folder(io::Error),
+    /// The file with this name cannot be used.
+    File(String, SnapshotError),
 }
 
 /// The part of a snapshot file before the state machine.
