@@ -28,14 +28,16 @@ async fn import_around(
     let socket = TcpStream::connect(("127.0.0.1", source.port)).await.unwrap();
     let (mut from_source, mut to_source) = socket.into_split();
     tokio::spawn(async move { copy(&mut from_importer, &mut to_source).await });
-    let mut bytes = Vec::new();
+    // The key may come in two reads.
+    let (mut bytes, mut relayed) = (Vec::new(), 0);
     while !bytes.windows(5).any(|window| window == b"plain") {
-        to_importer.write_all(&bytes).await.unwrap();
-        bytes.clear();
-        assert!(from_source.read_buf(&mut bytes).await.unwrap() > 0);
+        to_importer.write_all(&bytes[relayed..]).await.unwrap();
+        relayed = bytes.len();
+        let read = from_source.read_buf(&mut bytes).await.unwrap();
+        assert!(read > 0, "the import has ended early: {:?}", import.await);
     }
     change.await;
-    to_importer.write_all(&bytes).await.unwrap();
+    to_importer.write_all(&bytes[relayed..]).await.unwrap();
     tokio::spawn(async move { copy(&mut from_source, &mut to_importer).await });
     import.await.unwrap()
 }
