@@ -5,7 +5,6 @@
 //! implementation then gave each actor a reader thread and a queue, and left open whether TCP would have helped. The
 //! experiment measures how many messages get lost with each of the three ways to receive messages.
 
-use std::convert::Infallible;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::Arc;
@@ -166,13 +165,13 @@ impl Actor {
 }
 
 impl Turn for Actor {
-    type Error = Infallible;
+    type Error = !;
 
     fn deadline(&self) -> Option<Instant> {
         None
     }
 
-    fn turn(&mut self, batch: &mut Vec<Datagram>) -> Result<(), Infallible> {
+    fn turn(&mut self, batch: &mut Vec<Datagram>) -> Result<(), !> {
         batch.drain(..).for_each(|_| self.handle());
         Ok(())
     }

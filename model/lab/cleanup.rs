@@ -247,7 +247,7 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        if self.path.as_os_str().is_empty() {
+        if self.path.is_empty() {
             return;
         }
         forget_folder(&self.path);

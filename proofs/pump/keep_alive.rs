@@ -1,5 +1,6 @@
 //! Scenarios for a pump with one reader, beside the thread that serves questions while a turn is long.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -46,7 +47,7 @@ pub(crate) fn a_long_turn_leaves_no_question_waiting<W: World>() {
         number == 2
     };
     let (end, _) = pump.run(Actor { handle, deadline: None });
-    assert!(matches!(end, End::Turn(())), "{end:?}");
+    assert_matches!(end, End::Turn(()));
     let counts = counters.read();
     assert_eq!((counts.received, counts.queued, counts.handled), (3, 3, 3));
 }
@@ -65,5 +66,5 @@ pub(crate) fn a_look_at_the_socket_steals_nothing<W: World>() {
         number == 1
     };
     let (end, _) = pump.run(Actor { handle, deadline: None });
-    assert!(matches!(end, End::Turn(())), "{end:?}");
+    assert_matches!(end, End::Turn(()));
 }

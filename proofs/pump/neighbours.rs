@@ -1,5 +1,6 @@
 //! Scenarios for the two pumps of a member: a leader hands each datagram to its acceptor, which hands back a vote.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -154,11 +155,11 @@ pub(crate) fn a_stop_waits_for_the_visitor<W: World>() {
         Ok(None)
     };
     let ends = run::<W>(&sockets::<W>(), |_| Ok(None), acceptor);
-    assert!(matches!(ends, [(End::Stopped, _), (End::Stopped, _)]), "{ends:?}");
+    assert_matches!(ends, [(End::Stopped, _), (End::Stopped, _)]);
 }
 
 /// A turn of the acceptor fails. That ends its own pump, whichever thread has run it, and its vote is never sent.
 pub(crate) fn a_visit_fails<W: World>() {
     let ends = run::<W>(&sockets::<W>(), until(VOTE), |_, _| Err(()));
-    assert!(matches!(ends, [(End::Stopped, _), (End::Turn(()), Some(_))]), "{ends:?}");
+    assert_matches!(ends, [(End::Stopped, _), (End::Turn(()), Some(_))]);
 }

@@ -1,5 +1,6 @@
 //! Scenarios for the pump, with the sums that the pump's counters must match at the end of each scenario.
 
+use std::assert_matches;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::task::Waker;
@@ -187,13 +188,13 @@ fn settle_without_loss(counts: Counts, mut actor: Memory) {
 /// The actor handles every received datagram, no matter when the pump is stopped.
 pub(crate) fn stop_at_any_time<W: World>() {
     let (end, counts, actor) = run::<W>(W::Script::new(2, false), 2, 1, Memory::default());
-    assert!(matches!(end, End::Stopped), "{end:?}");
+    assert_matches!(end, End::Stopped);
     settle_without_loss(counts, actor);
 }
 
 pub(crate) fn stop_beside_one_datagram<W: World>() {
     let (end, counts, actor) = run::<W>(W::Script::new(1, false), 1, 1, Memory::default());
-    assert!(matches!(end, End::Stopped), "{end:?}");
+    assert_matches!(end, End::Stopped);
     settle_without_loss(counts, actor);
 }
 
@@ -201,20 +202,20 @@ pub(crate) fn stop_before_it_runs<W: World>() {
     let counters = Arc::new(Counters::default());
     let pump = Pump::<W, _>::new(Arc::new(W::Script::new(2, false)), 2, Arc::clone(&counters));
     pump.stopper().stop();
-    assert!(matches!(pump.run(Memory::default()).0, End::Stopped));
+    assert_matches!(pump.run(Memory::default()).0, End::Stopped);
     assert_eq!(counters.read(), Counts::default());
 }
 
 pub(crate) fn two_stops_at_once<W: World>() {
     let (end, counts, actor) = run::<W>(W::Script::new(1, false), 1, 2, Memory::default());
-    assert!(matches!(end, End::Stopped), "{end:?}");
+    assert_matches!(end, End::Stopped);
     settle_without_loss(counts, actor);
 }
 
 /// The actor handles every received datagram even if the socket fails.
 pub(crate) fn the_socket_ends<W: World>() {
     let (end, counts, actor) = run::<W>(W::Script::new(2, true), 2, 0, Memory::default());
-    assert!(matches!(end, End::Source(_)), "{end:?}");
+    assert_matches!(end, End::Source(_));
     assert_eq!(counts.received, 2);
     settle_without_loss(counts, actor);
 }
@@ -251,14 +252,14 @@ pub(crate) fn one_reader_is_ahead_of_the_timers<W: World>() {
     let script = Arc::new(W::Script::new(1, false));
     let pump = Pump::<W, _>::new(Arc::clone(&script), 2, Arc::default()).with_one_reader();
     let (end, _) = pump.run(Follower::<W>(script, None));
-    assert!(matches!(end, End::Turn(1)), "{end:?}");
+    assert_matches!(end, End::Turn(1));
 }
 
 /// The actor fails, so all threads end, and the remaining datagrams count as abandoned.
 pub(crate) fn the_actor_gives_up<W: World>() {
     let actor = Memory { gives_up_at: Some(1), ..Memory::default() };
     let (end, counts, mut actor) = run::<W>(W::Script::new(3, false), 2, 0, actor);
-    assert!(matches!(end, End::Turn(())), "{end:?}");
+    assert_matches!(end, End::Turn(()));
     settle(counts, &mut actor);
 }
 
@@ -267,14 +268,14 @@ pub(crate) fn the_actor_gives_up<W: World>() {
 pub(crate) fn the_actor_gives_up_at_once<W: World>() {
     let actor = Memory { gives_up_at: Some(1), ..Memory::default() };
     let (end, counts, actor) = run::<W>(W::Script::new(1, false), 1, 0, actor);
-    assert!(matches!(end, End::Turn(())), "{end:?}");
+    assert_matches!(end, End::Turn(()));
     settle_without_loss(counts, actor);
 }
 
 /// More datagrams arrive than fit into the queue. The pump must count the dropped datagrams exactly.
 pub(crate) fn the_queue_is_full<W: World>() {
     let (end, counts, mut actor) = run::<W>(W::Script::new(3, true), 1, 0, Memory::default());
-    assert!(matches!(end, End::Source(_)), "{end:?}");
+    assert_matches!(end, End::Source(_));
     assert_eq!(counts.received, 3);
     assert_eq!(counts.abandoned, 0);
     settle(counts, &mut actor);
@@ -297,7 +298,7 @@ pub(crate) fn a_deadline_is_far<W: World>() {
 fn stop_with_deadline<W: World>(after: Duration) {
     let actor = Memory { due: Some((W::begin() + after, false)), ..Memory::default() };
     let (end, counts, actor) = run::<W>(W::Script::new(1, false), 1, 1, actor);
-    assert!(matches!(end, End::Stopped), "{end:?}");
+    assert_matches!(end, End::Stopped);
     settle_without_loss(counts, actor);
 }
 
@@ -307,7 +308,7 @@ pub(crate) fn a_deadline_is_kept<W: World>() {
     let due = Some((W::begin() + Duration::from_micros(50), true));
     let actor = Memory { due, ..Memory::default() };
     let (end, counts, mut actor) = run::<W>(W::Script::new(1, false), 1, 0, actor);
-    assert!(matches!(end, End::Turn(())), "{end:?}");
+    assert_matches!(end, End::Turn(()));
     assert_eq!(actor.due, None);
     settle(counts, &mut actor);
 }
@@ -336,5 +337,5 @@ pub(crate) fn another_thread_asks_for_a_turn<W: World>() {
     }
     let pump = Pump::<W, _>::new(Arc::new(W::Script::new(1, false)), 1, Arc::default());
     let (end, _) = pump.with_one_reader().run(Asked::<W>(Arc::new(Lock::new(None))));
-    assert!(matches!(end, End::Turn(())), "{end:?}");
+    assert_matches!(end, End::Turn(()));
 }

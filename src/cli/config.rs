@@ -207,7 +207,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
 
 /// Parses the address of a TCP server. A port alone is on the loopback interface.
 pub(crate) fn listen_at(text: &str) -> Result<SocketAddr, &'static str> {
-    let port = text.strip_prefix("localhost:").unwrap_or(text).parse::<u16>();
+    let port = text.trim_prefix("localhost:").parse::<u16>();
     port.map(|port| ([127, 0, 0, 1], port).into())
         .or_else(|_| text.parse())
         .map_err(|_| "say a port, or an IP address with a port, as in 10.0.0.1:9101")

@@ -96,7 +96,7 @@ impl TextTable {
 
     fn all(&self) -> impl Iterator<Item = &Vec<String>> {
         let headed = self.headings.iter().any(|heading| !heading.is_empty());
-        Some(&self.headings).filter(|_| headed).into_iter().chain(&self.rows)
+        headed.then_some(&self.headings).into_iter().chain(&self.rows)
     }
 
     /// The widths of the columns, and whether the table fits.

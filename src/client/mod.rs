@@ -438,7 +438,7 @@ struct Worker {
     submissions: VecDeque<Submission>,
     /// For each request, the callers that wait for its outcome. A request has several callers if it was submitted again
     /// before its outcome was known.
-    waiting: QueueMap<(SessionKey, Handle), SmallVec<[Submission; 1]>>,
+    waiting: QueueMap<(SessionKey, Handle), SmallVec<Submission, 1>>,
     /// The deadlines of all callers that have submitted an earlier request again. The driver repeats a request until
     /// the last deadline of its callers.
     deadlines: BTreeSet<(Instant, Handle)>,
@@ -684,6 +684,7 @@ impl SharedClient {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::atomic::{AtomicUsize, Ordering};
     use std::task::Wake;
 
@@ -738,7 +739,7 @@ mod tests {
         let submit = || client.read(b"", Duration::from_millis(5)).unwrap();
         while Pin::new(&mut submit()).poll(&mut Context::from_waker(&waker)).is_ready() {}
         assert_eq!(other.wait(), Outcome::Unknown(Unknown::Silence));
-        assert!(matches!(client.read(b"", LONGEST), Err(ClientError::Ended(_))));
+        assert_matches!(client.read(b"", LONGEST), Err(ClientError::Ended(_)));
     }
 
     #[test]

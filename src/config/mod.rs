@@ -720,7 +720,7 @@ impl FromStr for Address {
     fn from_str(text: &str) -> Result<Self, ()> {
         let (host, port) = text.rsplit_once(':').ok_or(())?;
         let port = port.parse().ok().filter(|port| *port > 0).ok_or(())?;
-        let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+        let bracketed = host.strip_circumfix('[', ']');
         let is_address = bracketed.is_some_and(|host| host.parse::<Ipv6Addr>().is_ok());
         let in_name = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
         let is_name =

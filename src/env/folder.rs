@@ -208,14 +208,14 @@ impl Directory {
     pub fn of(file: &Path) -> io::Result<(Self, String)> {
         let name = file.file_name().and_then(|name| name.to_str());
         let name = name.ok_or(io::ErrorKind::InvalidFilename)?.to_owned();
-        let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty());
+        let folder = file.parent().filter(|folder| !folder.is_empty());
         Ok((Directory::look(folder.unwrap_or(Path::new("."))), name))
     }
 }
 
 /// Creates a folder and its missing parents, as described at [`FileSystem::create`].
 pub fn create_private(path: &Path) -> io::Result<()> {
-    let missing = |path: &&Path| !path.as_os_str().is_empty() && !path.is_dir();
+    let missing = |path: &&Path| !path.is_empty() && !path.is_dir();
     let missing: Vec<&Path> = path.ancestors().take_while(missing).collect();
     for path in missing.into_iter().rev() {
         match create_private_folder(path) {
@@ -224,7 +224,7 @@ pub fn create_private(path: &Path) -> io::Result<()> {
             }
             _ => {}
         }
-        let above = path.parent().filter(|above| !above.as_os_str().is_empty());
+        let above = path.parent().filter(|above| !above.is_empty());
         sync_folder(above.unwrap_or(Path::new(".")))?;
     }
     Ok(())

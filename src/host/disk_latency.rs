@@ -253,7 +253,7 @@ impl DiskLatency {
             report.heard_at = now.min(report.heard_at + took);
         }
         self.syncs.push_evicting(Sample { took: took.min(SLOWEST), ended: now });
-        self.is_odd = !self.is_odd;
+        self.is_odd.toggle();
         self.estimate(now);
     }
 
@@ -304,7 +304,7 @@ impl DiskLatency {
     /// a disk latency, returns the highest reported one.
     fn estimate_quorum(&self, now: Instant) -> Duration {
         let current = self.reports.values().filter_map(|report| report.current(now));
-        let mut latencies: SmallVec<[Duration; 8]> = current.collect();
+        let mut latencies: SmallVec<Duration, 8> = current.collect();
         latencies.sort_unstable();
         latencies.truncate(self.quorum_size);
         latencies.pop().unwrap_or_default()

@@ -126,7 +126,7 @@ impl Reporter {
         help: &'static str,
         labels: &[(&'static str, &str)],
     ) -> Result<Metric, MetricError> {
-        self.register(name.strip_suffix("_total").unwrap_or(name), help, true, labels)
+        self.register(name.trim_suffix("_total"), help, true, labels)
     }
 
     fn register(
@@ -214,8 +214,8 @@ impl Metric {
 
     /// Adds `amount` to the value of the metric.
     pub fn add(&self, amount: f64) {
-        let add = |bits| Some((f64::from_bits(bits) + amount).to_bits());
-        let _ = self.bits.fetch_update(Relaxed, Relaxed, add);
+        let add = |bits| (f64::from_bits(bits) + amount).to_bits();
+        self.bits.update(Relaxed, Relaxed, add);
     }
 
     /// Returns the current value of the metric.

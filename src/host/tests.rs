@@ -1,5 +1,6 @@
 //! Tests each service by itself, beside a real leader, but without a host, a journal or a network.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -316,7 +317,7 @@ fn snapshots_give_no_backup_of_a_state_that_is_in_doubt_or_differs() {
     assert_eq!(answer(Soundness::Sound, 2), [Parcel::Transfer(Transfer::Behind(Instance(1)))]);
     assert_eq!(answer(Soundness::Unresolved(Instance(0)), 2), [Parcel::Transfer(Transfer::Soon)]);
     let refusal = answer(Soundness::Diverged(Instance(0)), 0);
-    assert!(matches!(refusal[..], [Parcel::Transfer(Transfer::Failed(_))]), "{refusal:?}");
+    assert_matches!(refusal[..], [Parcel::Transfer(Transfer::Failed(_))]);
 }
 
 #[test]
@@ -398,7 +399,7 @@ fn gossip_upgrades_once_all_roles_speak_the_next_version_and_stops_a_role_that_d
     let next = Gossip::news_of_actor(bench.core.view()).unwrap();
     assert_eq!((next.epoch.number, next.version), (1, old + 1));
     bench.core.me.speaks = old;
-    assert!(matches!(gossip.adopt(next, bench.core.view()), Err(Stop::OldProtocol { .. })));
+    assert_matches!(gossip.adopt(next, bench.core.view()), Err(Stop::OldProtocol { .. }));
 }
 
 #[test]

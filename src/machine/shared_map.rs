@@ -74,7 +74,7 @@ impl Node {
     /// Calls `change` with the leaf for this key; it also returns what it has added.
     #[inline]
     fn change<T>(&mut self, key: &[u8], change: impl FnOnce(&mut SortedPage) -> (T, Size)) -> T {
-        let (mut node, mut way) = (&mut *self, SmallVec::<[usize; 8]>::new());
+        let (mut node, mut way) = (&mut *self, SmallVec::<usize, 8>::new());
         let (result, added) = loop {
             let place = if node.children.is_empty() { 0 } else { node.child_for(key) };
             let Some(child) = node.children.get_mut(place) else { break change(&mut node.page) };

@@ -464,6 +464,7 @@ impl ClusterConfig {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::net::UdpSocket;
 
     use super::*;
@@ -487,6 +488,6 @@ mod tests {
         let roles = config.start(&base, "n1", &Machine::Ledger.start()).unwrap();
         assert_eq!(roles.iter().map(|role| role.kind).collect::<Vec<_>>(), ROLE_KINDS);
         let outcome = Client::new(&config).unwrap().propose(b"command", Duration::from_secs(20));
-        assert!(matches!(outcome, Ok(Outcome::Done(_))), "{outcome:?}");
+        assert_matches!(outcome, Ok(Outcome::Done(_)));
     }
 }

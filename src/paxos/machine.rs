@@ -433,7 +433,7 @@ impl StateMachine for () {
     }
 
     fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
-        snapshot.is_empty().then_some(()).ok_or(RestoreError::new("it should be empty"))
+        snapshot.is_empty().ok_or(RestoreError::new("it should be empty"))
     }
 }
 

@@ -384,6 +384,8 @@ impl Members {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use proptest::prelude::*;
 
@@ -417,9 +419,9 @@ mod tests {
         let error = Quorums::Sizes { phase1: 2, phase2: 2 }.check(4).unwrap_err();
         assert!(error.to_string().contains("need not meet among 4 acceptors"), "{error}");
         let grid = Quorums::Sets { phase1: vec![set(&[0, 1])], phase2: vec![set(&[2, 3])] };
-        assert!(matches!(grid.check(4), Err(QuorumError::DisjointSets { .. })));
+        assert_matches!(grid.check(4), Err(QuorumError::DisjointSets { .. }));
         let empty = Quorums::Sets { phase1: vec![set(&[])], phase2: vec![set(&[0])] };
-        assert!(matches!(empty.check(1), Err(QuorumError::DisjointSets { .. })));
+        assert_matches!(empty.check(1), Err(QuorumError::DisjointSets { .. }));
         let none = Quorums::Sets { phase1: vec![], phase2: vec![set(&[0])] };
         assert_eq!(none.check(1), Err(QuorumError::Missing(1)));
     }
@@ -427,7 +429,7 @@ mod tests {
     #[test]
     fn quorums_that_can_never_be_reached_are_refused() {
         let all_of_four = Quorums::Sizes { phase1: 4, phase2: 1 };
-        assert!(matches!(all_of_four.check(3), Err(QuorumError::Unreachable { .. })));
+        assert_matches!(all_of_four.check(3), Err(QuorumError::Unreachable { .. }));
     }
 
     proptest! {
@@ -457,12 +459,12 @@ mod tests {
         assert_eq!(new(vec![], ids(0..3)), Err(MembersError::Nobody("leader")));
         assert_eq!(new(ids(0..2), vec![]), Err(MembersError::Nobody("acceptor")));
         assert_eq!(new(ids(0..2), ids(1..4)), Err(MembersError::Twice(Id::from(1))));
-        assert!(matches!(new(ids(0..2), ids(2..67)), Err(MembersError::TooMany { .. })));
+        assert_matches!(new(ids(0..2), ids(2..67)), Err(MembersError::TooMany { .. }));
         let split = Quorums::Sizes { phase1: 1, phase2: 2 };
-        assert!(matches!(
+        assert_matches!(
             Members::new(ids(0..1), ids(1..4), split),
             Err(MembersError::Quorums(QuorumError::Disjoint { .. }))
-        ));
+        );
     }
 
     #[test]

@@ -279,6 +279,8 @@ impl Assembly {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -374,10 +376,10 @@ mod tests {
         for bad in
             [fragment(0, 0, b"x"), fragment(0, 1, b"x"), fragment(2, 2, b"x"), fragment(0, 2, b"")]
         {
-            assert!(matches!(
+            assert_matches!(
                 assembly.add(at(1), &open(&bad).unwrap(), now),
                 Err(WireError::Fragment)
-            ));
+            );
         }
         let short = seal(Kind::Fragment, HEADERS, vec![0; HEADER + 3]).unwrap();
         assert!(assembly.add(at(1), &open(&short).unwrap(), now).is_err());

@@ -479,6 +479,8 @@ pub fn encode_one<T: Framed>(header: Header, message: &T) -> Result<Vec<u8>, Wir
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::codec::tests::taken_by_bincode;
     use crate::paxos::limits::{MAX_COMMAND, MAX_REPLY, MAX_STRIDE, PAGE};
@@ -648,7 +650,7 @@ mod tests {
             let error = encode_one(HEADERS, &request(BODY - fixed + more)).unwrap_err();
             assert!(matches!(error, WireError::Encode(EncodeError::TooLong(BODY))), "{error}");
             let read = decode::<Message>(&vec![0; MAX_DATAGRAM + more]);
-            assert!(matches!(read, Err(WireError::TooLarge(_))));
+            assert_matches!(read, Err(WireError::TooLarge(_)));
         }
     }
 
@@ -658,7 +660,7 @@ mod tests {
         let prepare = Message::Prepare { ballot: Ballot::NONE, from, pages: 1 };
         let frames = frames(&[prepare.clone(), prepare]);
         let one = open(&frames[0]).unwrap().message::<Message>();
-        assert!(matches!(one, Err(WireError::Count(2))));
+        assert_matches!(one, Err(WireError::Count(2)));
     }
 
     #[test]
@@ -672,12 +674,12 @@ mod tests {
             bytes[at] = byte;
             open(&sealed(&bytes[4..], &[])).map(|opened| opened.kind)
         };
-        assert!(matches!(changed(6, 1), Err(WireError::Version(1))));
-        assert!(matches!(changed(4, b'z'), Err(WireError::Header)));
+        assert_matches!(changed(6, 1), Err(WireError::Version(1)));
+        assert_matches!(changed(4, b'z'), Err(WireError::Header));
         assert!(matches!(changed(23, 9), Err(WireError::Header)), "no such role");
-        assert!(matches!(changed(5, b'i'), Ok(Kind::StatusRequest)));
-        assert!(matches!(opened.messages::<StatusRequest>(), Err(WireError::Kind(Kind::Protocol))));
-        assert!(matches!(open(&bytes[..HEADER]), Err(WireError::Short(HEADER))));
+        assert_matches!(changed(5, b'i'), Ok(Kind::StatusRequest));
+        assert_matches!(opened.messages::<StatusRequest>(), Err(WireError::Kind(Kind::Protocol)));
+        assert_matches!(open(&bytes[..HEADER]), Err(WireError::Short(HEADER)));
     }
 
     /// A member of version 6 would apply ticks as commands.
@@ -692,6 +694,6 @@ mod tests {
             open(&bytes).map(drop)
         };
         assert!(of_version_6(Party::Client).is_ok());
-        assert!(matches!(of_version_6(Party::Leader(LeaderId(1))), Err(WireError::Version(6))));
+        assert_matches!(of_version_6(Party::Leader(LeaderId(1))), Err(WireError::Version(6)));
     }
 }

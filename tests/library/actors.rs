@@ -1,5 +1,6 @@
 //! Tests of `ActorCheck`: random models against a plain search of Stateright's `Model`, and hostile models.
 
+use std::assert_matches;
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt::Debug;
@@ -401,7 +402,7 @@ fn an_actor_that_is_not_deterministic_is_refused() {
     says(&answers, "   1. actor 0");
     let model = ActorModel::new((), 0).actor(COUNTS).property(Always, "true", |_, _| true);
     let model = model.record_msg_in(|(), _, _| Some(CLOCK.fetch_add(1, Ordering::Relaxed)));
-    assert!(matches!(ActorCheck::of(model).run(), Err(Error::NotDeterministic { .. })));
+    assert_matches!(ActorCheck::of(model).run(), Err(Error::NotDeterministic { .. }));
 }
 
 #[test]
@@ -410,7 +411,7 @@ fn a_run_that_the_model_does_not_repeat_is_no_counterexample() {
     let tires =
         Odd(|state, _, _| *state.to_mut() = u64::from(CALLS.fetch_add(1, Ordering::Relaxed) < 4));
     let check = check_of(tires).facts(Always, "zero", count, |counts| counts.contains(&0));
-    assert!(matches!(check.run(), Err(Error::NotDeterministic { .. })));
+    assert_matches!(check.run(), Err(Error::NotDeterministic { .. }));
 }
 
 #[test]
@@ -502,8 +503,8 @@ fn many_actors_are_judged_on_diagrams_or_refused() {
     let flips =
         |actors, greets| ticking(vec![Ticks(|it| it.count ^= 1, greets); actors]).on_diagrams();
     assert_eq!(flips(100, 100).max_memory(1 << 30).run().unwrap().states, 1 << 100);
-    assert!(matches!(flips(129, 0).run(), Err(Error::NotOnDiagrams(_))));
-    assert!(matches!(flips(0, 0).run(), Err(Error::NotOnDiagrams(_))));
+    assert_matches!(flips(129, 0).run(), Err(Error::NotOnDiagrams(_)));
+    assert_matches!(flips(0, 0).run(), Err(Error::NotOnDiagrams(_)));
     let who = |part: Part<'_, Ticks>| match part {
         Part::State(id, Load { count: 1, .. }) => Some(id),
         _ => None,
@@ -595,7 +596,7 @@ fn diagrams_refuse_what_they_cannot_judge() {
         check(model()).max_steps(2),
         check_of(chooses),
     ] {
-        assert!(matches!(refused.on_diagrams().run(), Err(Error::NotOnDiagrams(_))));
+        assert_matches!(refused.on_diagrams().run(), Err(Error::NotOnDiagrams(_)));
     }
     let closures = model()
         .within_boundary(|(), state| *state.actor_states[0] < 3)
@@ -628,7 +629,7 @@ fn below_2(actor: Odd) -> ActorCheck<Odd> {
 #[test]
 fn a_counterexample_is_told_in_words_as_a_page_and_as_a_test() {
     let report = below_2(FAULTY).stop_at_failure().run().unwrap();
-    assert!(matches!(report.verdict("anything"), Some(Verdict::Undecided(_))));
+    assert_matches!(report.verdict("anything"), Some(Verdict::Undecided(_)));
     let run = report.discovery("below <2>").unwrap();
     let words = "   0. the actors start
         actor 0 sends to actor 0: 0

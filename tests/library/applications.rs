@@ -1,5 +1,6 @@
 //! Tests of what an application does beside its member, on real sockets and disks.
 
+use std::assert_matches;
 use std::fs;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -43,7 +44,7 @@ fn each_member_shows_what_is_done_and_without_a_quorum_only_what_it_has() {
     let reader = cluster.members[0].reader::<Sizes>();
     assert!(reader.stale().wait(WITHIN).unwrap().0.contains(&"19".to_owned()));
     let mistaken = cluster.members[0].reader::<KvStore>().stale().wait(WITHIN);
-    assert!(matches!(mistaken, Err(LookError::OtherType(_))));
+    assert_matches!(mistaken, Err(LookError::OtherType(_)));
     assert_eq!(reader.current().wait(Duration::from_millis(50)).unwrap_err(), LookError::Timeout);
     let waiting = reader.current();
     cluster.members.clear();

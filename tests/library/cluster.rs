@@ -1,6 +1,7 @@
 //! Tests of clusters on real sockets, with this project's own runtime and with Stateright's. The tests stop members,
 //! and send hostile datagrams.
 
+use std::assert_matches;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -364,7 +365,7 @@ fn a_backup_replaces_nothing_that_others_write() {
             fs::write(&path, "mine").unwrap();
         }
     });
-    assert!(matches!(refused, Err(BackupError::Exists(_))), "{refused:?}");
+    assert_matches!(refused, Err(BackupError::Exists(_)));
     assert_eq!(fs::read(&path).unwrap(), b"mine");
     fs::remove_file(&path).unwrap();
     // An earlier process has left an incomplete file.

@@ -1,5 +1,6 @@
 //! Tests that a majority that can talk serves, whichever member is cut off, and in whichever direction.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::script::{MILLI, SECOND, Script, members, scenario};
@@ -99,7 +100,7 @@ fn an_acceptor_that_has_not_heard_the_primary_since_its_start_counts_as_silent()
     assert_eq!(cluster.primary(), 0);
     assert!(cluster.members[2].roles.iter().all(|role| role.is_admitted()));
     let Some(Report::Noticed(noticed)) = cluster.reports(0).pop() else { panic!("no report") };
-    assert!(matches!(noticed.silent[..], [(AcceptorId(2), _)]), "{noticed:?}");
+    assert_matches!(noticed.silent[..], [(AcceptorId(2), _)]);
 }
 
 /// Otherwise, the simulator would count the majority as cut off, and forbid the removal of the deposed primary.
@@ -109,7 +110,7 @@ fn the_checkers_follow_the_later_of_two_primaries() {
     cluster.elect(0);
     cluster.pause(0);
     cluster.until(|cluster| cluster.leaders().filter(|leader| leader.is_current()).count() == 2);
-    assert!(matches!(cluster.current_primary(), Some(1 | 2)));
+    assert_matches!(cluster.current_primary(), Some(1 | 2));
 }
 
 /// The last proposals of the primary lose. The checkers see the backups meanwhile, and the votes at the end.

@@ -1,6 +1,7 @@
 //! Tests of the driver for client sessions, with simulated leaders and virtual time. Messages to leaders arrive at
 //! once, unless a test slows the link down.
 
+use std::assert_matches;
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
@@ -280,7 +281,7 @@ fn a_silent_leader_is_left_after_a_while_and_an_unreachable_one_at_once() {
     let leaders = HandMade::new();
     leaders.0.lock().unwrap().primary = Some(LeaderId(2));
     let (mut driver, keys) = driver(&leaders, 1);
-    assert!(matches!(outcome(&mut driver, keys[0], LONG), Outcome::Done(_)));
+    assert_matches!(outcome(&mut driver, keys[0], LONG), Outcome::Done(_));
     let (first, then) = (patience(), patience() / 2);
     let asked = [Duration::ZERO, first, first + then].into_iter().zip([0, 1, 2].map(LeaderId));
     assert_eq!(leaders.sent(is_open), asked.collect::<Vec<_>>());
@@ -291,7 +292,7 @@ fn a_silent_leader_is_left_after_a_while_and_an_unreachable_one_at_once() {
     leaders.0.lock().unwrap().cut_off.insert(LeaderId(0));
     leaders.0.lock().unwrap().delay = patience() / 3;
     let (mut driver, keys) = self::driver(&leaders, 1);
-    assert!(matches!(outcome(&mut driver, keys[0], LONG), Outcome::Done(_)));
+    assert_matches!(outcome(&mut driver, keys[0], LONG), Outcome::Done(_));
     assert_eq!(leaders.sent(is_open), [(patience() / 10, LeaderId(1))]);
 }
 
@@ -304,7 +305,7 @@ fn a_slow_leader_is_not_asked_again_and_again() {
     let mut sent = Vec::new();
     for _ in 0..40 {
         let before = leaders.sent(is_request).len();
-        assert!(matches!(outcome(&mut driver, keys[0], LONG), Outcome::Done(_)));
+        assert_matches!(outcome(&mut driver, keys[0], LONG), Outcome::Done(_));
         sent.push(leaders.sent(is_request).len() - before);
     }
     assert!(sent[0] > 1, "it is not known yet how slow it is: {sent:?}");
@@ -317,7 +318,7 @@ fn a_leader_without_an_address_is_not_asked_first() {
     leaders.0.lock().unwrap().without_address.extend([LeaderId(0), LeaderId(1)]);
     leaders.0.lock().unwrap().primary = Some(LeaderId(2));
     let (mut driver, keys) = driver(&leaders, 1);
-    assert!(matches!(outcome(&mut driver, keys[0], LONG), Outcome::Done(_)));
+    assert_matches!(outcome(&mut driver, keys[0], LONG), Outcome::Done(_));
     assert_eq!(leaders.sent(is_open), [(Duration::ZERO, LeaderId(2))]);
 }
 
@@ -348,7 +349,7 @@ fn a_session_takes_a_new_lease_after_a_long_rest() {
     let (mut driver, keys) = driver(&leaders, 1);
     for (pause, opened) in [(0, 1), (900, 1), (900, 1), (1_000, 2), (5_000, 3)] {
         rest(&mut driver, Duration::from_millis(pause));
-        assert!(matches!(outcome(&mut driver, keys[0], LONG), Outcome::Done(_)));
+        assert_matches!(outcome(&mut driver, keys[0], LONG), Outcome::Done(_));
         assert_eq!(leaders.sent(is_open).len(), opened, "after {pause} ms");
     }
     let done = leaders.0.lock().unwrap().done.clone();
@@ -357,7 +358,7 @@ fn a_session_takes_a_new_lease_after_a_long_rest() {
     assert!(done.iter().map(|id| id.sequence).eq(0..5), "no sequence is given twice");
     // The session also gets a new lease if the driver did not run in the meantime.
     leaders.0.lock().unwrap().clock.pass(Duration::from_secs(2));
-    assert!(matches!(outcome(&mut driver, keys[0], LONG), Outcome::Done(_)));
+    assert_matches!(outcome(&mut driver, keys[0], LONG), Outcome::Done(_));
     assert_eq!(leaders.sent(is_open).len(), 4);
 }
 
@@ -391,10 +392,10 @@ fn a_client_can_name_a_request_before_it_asks() {
     let first = client.name(within).unwrap();
     assert!(leaders.sent(is_request).is_empty());
     let done = client.ask_again(first, b"command", within).unwrap();
-    assert!(matches!(done, Outcome::Done(_)), "{done:?}");
+    assert_matches!(done, Outcome::Done(_));
     let second = client.name(within).unwrap();
     assert_eq!([first, second].map(|id| id.client.lease_start), [0, 1].map(Instance));
-    assert!(matches!(client.propose(b"command", within).unwrap(), Outcome::Done(_)));
+    assert_matches!(client.propose(b"command", within).unwrap(), Outcome::Done(_));
     leaders.0.lock().unwrap().primary = None;
     let unnamed = client.name(within).unwrap_err();
     assert!(matches!(unnamed, ClientError::Unnamed(Rejected::Unreachable)), "{unnamed}");
@@ -419,7 +420,7 @@ fn a_client_notes_strangers_and_ignores_answers_to_no_question() {
     rest(&mut driver, Duration::from_secs(1));
     assert!(driver.stranger().unwrap().contains("n9/leader"), "{:?}", driver.stranger());
     assert!(leaders.0.lock().unwrap().sent.is_empty() && driver.next_ended().is_none());
-    assert!(matches!(outcome(&mut driver, keys[0], LONG), Outcome::Done(_)));
+    assert_matches!(outcome(&mut driver, keys[0], LONG), Outcome::Done(_));
 }
 
 #[test]

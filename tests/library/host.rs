@@ -2,6 +2,7 @@
 //! it rejects. The host also exchanges handshakes with all other roles. If a handshake shows that this role has lost
 //! its journal, or runs on an older copy, the host stops.
 
+use std::assert_matches;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -186,7 +187,7 @@ fn a_disk_that_fails_stops_the_node_before_it_speaks() {
         }
         assert_eq!(peers.sent().len(), saves, "each is answered");
         let error = HostError::from(peers.try_turn(vec![datagram(1, &[prepare(1)])]).unwrap_err());
-        assert!(matches!(error, HostError::Journal(_)));
+        assert_matches!(error, HostError::Journal(_));
         assert!(error.to_string().contains("nothing more is sent"), "{error}");
         assert_eq!(peers.sent(), vec![]);
     }
@@ -264,7 +265,7 @@ fn malformed_and_forged_messages_are_counted_and_the_rest_is_heard() {
     peers.turn(vec![noise, v6, forged]);
     let counts = peers.counters.read();
     assert_eq!((counts.malformed, counts.rejected, counts.sent), (2, 1, 1));
-    assert!(matches!(&peers.sent()[..], [(to, _)] if *to == leader(1)));
+    assert_matches!(&peers.sent()[..], [(to, _)] if *to == leader(1));
 }
 
 /// The host ignores datagrams from members of other clusters. The host tells clients of other clusters which cluster
@@ -494,7 +495,7 @@ fn a_leader_sends_trimmed_decrees_from_its_increments() {
     peers.turn(vec![from(header, &[Message::CatchUp { from: first, until }])]);
     let page =
         Message::Chosen { first, decrees: (3..5).map(|at| numbered_put(at, 5)).collect(), until };
-    assert!(matches!(&peers.sent()[..], [(_, sent)] if *sent == [page]));
+    assert_matches!(&peers.sent()[..], [(_, sent)] if *sent == [page]);
 }
 
 /// A backup changes neither the state of the leader nor the snapshot from which the leader starts again.
@@ -522,7 +523,7 @@ fn a_backup_leaves_the_log_as_it_is() {
     };
     assert_eq!(want(5), Transfer::Behind(Instance(4)));
     assert_eq!(want(4), Transfer::Soon);
-    assert!(matches!(want(4), Transfer::Offer { until: Instance(4), .. }));
+    assert_matches!(want(4), Transfer::Offer { until: Instance(4), .. });
     assert_eq!(*peers.host.state(), before);
     assert!(dir.last().unwrap().is_none());
 }
@@ -566,7 +567,7 @@ fn a_host_stops_before_it_says_what_it_has_not_saved() {
     peers.turn(vec![datagram(0, &[prepare(0)])]);
     assert_eq!(peers.sent().len(), 1, "that was saved in an earlier life");
     let broken = peers.try_turn(vec![datagram(1, &[prepare(1)])]);
-    assert!(matches!(broken, Err(Stop::Broken(_))));
+    assert_matches!(broken, Err(Stop::Broken(_)));
     assert_eq!(peers.sent(), []);
 }
 
@@ -742,7 +743,7 @@ fn an_empty_acceptor_promises_nothing_before_it_is_confirmed() {
     acceptor.hear(0, &prepare(1)).unwrap();
     let [(_, promise)] = &acceptor.said()[..] else { panic!("it does not answer once") };
     let promise = open(promise).unwrap();
-    assert!(matches!(promise.message().unwrap(), Message::Promise { .. }));
+    assert_matches!(promise.message().unwrap(), Message::Promise { .. });
     assert_eq!(promise.header.entry_count, 1, "the promise is in the journal");
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the journal on simulated disks that lose power, flip bits, fill up and fail. A background helper prepares
 //! the next segment, and the journal deletes old segments once no record in them is needed.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
@@ -165,7 +166,7 @@ fn missing_files_and_journals_of_others_are_refused() {
     let batches: Vec<_> = (0..40).map(|instance| vec![vote(instance, vec![7; 14_000])]).collect();
     let (disk, _) = journal_with(&batches);
     assert!(disk.segments() > 1, "several segments");
-    assert!(matches!(open(&Disk::default()), Err(JournalError::Missing)));
+    assert_matches!(open(&Disk::default()), Err(JournalError::Missing));
     for file in deciding(&disk) {
         let less = open(&disk.without(&file));
         assert!(matches!(less, Err(JournalError::Damaged { .. })), "without {file}");
@@ -174,10 +175,10 @@ fn missing_files_and_journals_of_others_are_refused() {
     let foreign = DiskJournal::open(Box::new(disk.clone()), &other).map(|_| ());
     let error = foreign.unwrap_err().to_string();
     assert!(error.contains("the journal of n1/acceptor, not of n2/acceptor"), "{error}");
-    assert!(matches!(
+    assert_matches!(
         create(&mut disk.clone(), &identity(), SMALLEST_SEGMENT, JournalId(7)),
         Err(JournalError::Exists(_))
-    ));
+    );
 }
 
 /// The files that the journal needs when it opens. The description of the cluster and an unfinished segment do not

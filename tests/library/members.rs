@@ -1,5 +1,6 @@
 //! Tests of members that run inside another program, and of a client that many threads and tasks share.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -126,7 +127,7 @@ fn members_whose_roles_share_a_port_grow_from_one_to_three() {
         Change::remove("n1").without_spare().apply(&cluster.config, WITHIN, |_| {}).unwrap();
         let put = KvCommand::Put { key: b"a".to_vec(), value: Vec::new() }.encode().unwrap();
         let outcome = Client::new(&cluster.config).unwrap().propose(&put, WITHIN).unwrap();
-        assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
+        assert_matches!(outcome, Outcome::Done(_));
     }
 }
 
@@ -306,7 +307,7 @@ fn a_member_s_client_reaches_it_without_a_socket_and_the_others_with_one() {
         let mut polled = pending.iter_mut().map(|pending| Pin::new(pending).poll(context));
         polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
     })]);
-    assert!(matches!(first[..], [Outcome::Done(_)]), "{first:?}");
+    assert_matches!(first[..], [Outcome::Done(_)]);
 
     losses.set(Party::Client, 0);
     let mut positions = pending.map(|pending| match pending.wait() {
@@ -319,7 +320,7 @@ fn a_member_s_client_reaches_it_without_a_socket_and_the_others_with_one() {
     let [stopped, _others @ ..] = members;
     drop(stopped);
     let outcome = clients[0].submit(b"two", WITHIN).unwrap().wait();
-    assert!(matches!(&outcome, Outcome::Done(done) if done.position == 3), "{outcome:?}");
+    assert_matches!(&outcome, Outcome::Done(done) if done.position == 3);
 }
 
 /// Wakes this test's executor, and tells it which task to poll.
@@ -463,7 +464,7 @@ fn a_request_that_is_asked_again_by_its_name_is_done_once() {
     let first = client.submit(b"once", WITHIN).unwrap();
     let done = first.wait();
     let name = first.request().unwrap();
-    assert!(matches!(done, Outcome::Done(_)), "{done:?}");
+    assert_matches!(done, Outcome::Done(_));
     drop(client);
     let client = SharedClient::new(&cluster.config).unwrap();
     let both = [(); 2].map(|()| client.ask_again(name, b"once", WITHIN).unwrap());
@@ -474,7 +475,7 @@ fn a_request_that_is_asked_again_by_its_name_is_done_once() {
     let named = other.name(WITHIN).unwrap();
     let more = client.ask_again(named, b"more", WITHIN).unwrap();
     let done = more.wait();
-    assert!(matches!(done, Outcome::Done(_)), "{done:?}");
+    assert_matches!(done, Outcome::Done(_));
     assert_eq!(
         (other.ask_again(named, b"more", WITHIN).unwrap(), more.request()),
         (done, Some(named))

@@ -1,6 +1,7 @@
 //! Tests that the actors do what the proof of progress assumes, and have no dead ends. `.ci/deep progress` checks the
 //! large systems.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use super::model::mutant_with;
@@ -54,7 +55,7 @@ fn a_probe_that_judges_nothing_fails_unless_the_bounds_explain_that() {
     let verdict = |name, probe| {
         Outcome::new(system(name).unwrap(), property(probe).unwrap(), true, 0, None).verdict
     };
-    assert!(matches!(verdict("member-cut-off", "heartbeats go on"), Verdict::LeftOut(_)));
+    assert_matches!(verdict("member-cut-off", "heartbeats go on"), Verdict::LeftOut(_));
     assert_eq!(verdict("dueling", "heartbeats go on"), Verdict::Vacuous);
     assert_eq!(verdict("member-cut-off", "votes decide"), Verdict::Vacuous);
 }

@@ -1,5 +1,6 @@
 //! Tests of recordings: a replay reaches the same state as the recorded run, and detects wrong steps.
 
+use std::assert_matches;
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -294,9 +295,9 @@ fn recordings_of_another_cluster_or_none_are_refused() {
     let recordings = Recordings::new("ours");
     recordings.start(&[], MOST).votes(0..1);
     let other = Recordings::new("theirs");
-    assert!(matches!(other.replay(), Err(ReplayError::Nothing(_))));
+    assert_matches!(other.replay(), Err(ReplayError::Nothing(_)));
     let nowhere = replay(&other.config, &[other.folder.join("nowhere")]);
-    assert!(matches!(nowhere, Err(ReplayError::Read { .. })), "{nowhere:?}");
+    assert_matches!(nowhere, Err(ReplayError::Read { .. }));
     let foreign = replay(&other.config, &[recordings.folder.to_path_buf()]);
-    assert!(matches!(foreign, Err(ReplayError::OtherCluster { .. })), "{foreign:?}");
+    assert_matches!(foreign, Err(ReplayError::OtherCluster { .. }));
 }

@@ -1,6 +1,7 @@
 //! Tests of what a member finds in its data directory when it starts. The journal may be truncated, half created, or
 //! written by an earlier version. The directory may also have unrelated files.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -353,7 +354,7 @@ fn the_journal_of_another_member_is_not_taken() {
     make(&disk).unwrap();
     let other = Label { member: "n2/acceptor".to_owned(), ..identity() };
     let refused = create(&mut disk.clone(), &other, SMALLEST_SEGMENT, JournalId(7));
-    assert!(matches!(refused, Err(JournalError::OtherMember { .. })));
+    assert_matches!(refused, Err(JournalError::OtherMember { .. }));
 }
 
 /// The journal neither reads nor changes unrelated files, whatever their names are.
@@ -398,13 +399,7 @@ fn a_newer_version_is_not_taken_for_damage() {
         newer(&disk.change("identity", |bytes| *bytes = label.clone()), 4, 3);
         // The header of a newer version may have any length, and its segments may have another size.
         let head = [b"synj\x03\0\0\0", rest].concat();
-        newer(
-            &disk
-                .change("journal-00000001", |bytes| bytes.truncate(0))
-                .add("journal-00000001", &head),
-            3,
-            2,
-        );
+        newer(&disk.change("journal-00000001", Vec::clear).add("journal-00000001", &head), 3, 2);
         newer(&disk.change("journal-00000001", |bytes| bytes[4..].fill(9)), 0x0909_0909, 2);
     }
     // A single flipped bit in the version number counts as damage.

@@ -1,6 +1,8 @@
 //! Tests that the code does what the specification says: the specification allows every state and every step of the
 //! actors. With a fault that endangers agreement, some step is not allowed.
 
+use std::assert_matches;
+
 use crate::model::checker::engine::universe::DiskModel;
 use crate::model::paxos::backend::{Backend, Held};
 use crate::model::paxos::catch::catch_by_specification;
@@ -85,7 +87,7 @@ fn large_systems_are_as_specified() {
 fn stock_stateright_does_not_look_at_steps() {
     let refused =
         check(system("dueling").unwrap(), Held::ToSpecification, Backend::Stateright, &|_| {});
-    assert!(matches!(refused, Err(CheckError::StepsInStock("dueling"))));
+    assert_matches!(refused, Err(CheckError::StepsInStock("dueling")));
 }
 
 /// Checks that a fault violates this property of the specification, after a run of this length.

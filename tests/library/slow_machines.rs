@@ -1,5 +1,6 @@
 //! Tests that a slow state machine silences nobody, and that a primary waits for its followers.
 
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -149,7 +150,7 @@ fn a_candidate_takes_as_few_commands_as_a_primary() {
     cluster.until(|cluster| cluster.leader(member).unanswered(false).0 > 0);
     cluster.pass(20 * MILLI);
     let leader = cluster.leader(member);
-    assert!(matches!(leader.stance(), Stance::Candidate(_)));
+    assert_matches!(leader.stance(), Stance::Candidate(_));
     let (taken, _) = leader.unanswered(false);
     assert!((2..=32).contains(&taken), "{taken}");
 }
@@ -392,5 +393,5 @@ fn the_thread_of_the_keep_alive_answers_for_a_leader() {
     }
     drop(blocked);
     assert!(has_answered);
-    assert!(matches!(asking.join().unwrap(), Ok(Outcome::Done(_))));
+    assert_matches!(asking.join().unwrap(), Ok(Outcome::Done(_)));
 }

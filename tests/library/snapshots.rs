@@ -1,5 +1,6 @@
 //! Tests of snapshots on disk, and of their transfer between leaders.
 
+use std::assert_matches;
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -132,7 +133,7 @@ fn a_snapshot_is_read_from_a_real_disk() {
     let Some(Transfer::Offer { until, bytes }) = snapshotter.offer(Instance(40)) else { panic!() };
     let ask = Transfer::Ask { until, at: bytes - 7, pieces: 9 };
     let last = answers(&mut snapshotter, a_leader(), ask);
-    assert!(matches!(&last[..], [Transfer::Piece { bytes, .. }] if bytes.len() == 7), "{last:?}");
+    assert_matches!(&last[..], [Transfer::Piece { bytes, .. }] if bytes.len() == 7);
 }
 
 #[test]
@@ -267,7 +268,7 @@ fn a_fetch_that_is_given_up_leaves_no_file() {
     }
     taker.hear(Id::from(0), offer(20), Instance(3)).unwrap();
     let files: Vec<String> = disk.files().into_keys().collect();
-    assert!(matches!(&files[..], [file] if file.contains("020.")), "{files:?}");
+    assert_matches!(&files[..], [file] if file.contains("020."));
     assert!(taker.next_question(Instance(20)).unwrap().is_none(), "it knows everything itself");
     assert!(disk.files().is_empty() && taker.deadline().is_none());
 }
@@ -444,7 +445,7 @@ fn a_folder_that_cannot_be_listed_is_not_taken_for_a_damaged_file() {
     let Machine { disk, shelf, .. } = machine();
     put(&shelf, &stored(10, 0));
     fail_all(Call::Read, &disk);
-    assert!(matches!(shelf.last(), Err(LoadError::Folder(_))));
+    assert_matches!(shelf.last(), Err(LoadError::Folder(_)));
 }
 
 #[test]
@@ -663,7 +664,7 @@ fn only_a_leader_is_told_that_a_file_is_deleted_while_it_waits_for_pieces() {
         giver.on_ask(by, until, (0, 3), |_| false).unwrap();
     }
     for _ in 0..2 {
-        assert!(matches!(giver.next_piece(), Some((_, Transfer::Piece { at: 0, .. }))));
+        assert_matches!(giver.next_piece(), Some((_, Transfer::Piece { at: 0, .. })));
     }
     for name in disk.files().into_keys() {
         environment.look_at_folder(Path::new("/data")).remove(&name).unwrap();
@@ -953,7 +954,7 @@ fn backups_are_kept_only_while_clients_fetch_them() {
     let mut want = || snapshotter.back_up(Instance(20), || stored(20, 100)).unwrap();
     assert_eq!(want(), Transfer::Soon);
     let refused = want();
-    assert!(matches!(&refused, Transfer::Failed(why) if !why.is_empty()), "{refused:?}");
+    assert_matches!(&refused, Transfer::Failed(why) if !why.is_empty());
     assert!(disk.files().is_empty(), "nothing is left on a full disk");
 }
 
@@ -1005,7 +1006,7 @@ fn a_backup_ends_in_time_if_there_is_no_progress() {
         panic!("it waits for ever");
     };
     let silence = ends(download(), &|_| None);
-    assert!(matches!(silence, (10, BackupError::Silence)), "{silence:?}");
+    assert_matches!(silence, (10, BackupError::Silence));
     let behind = ends(download(), &|tenth| Some(Transfer::Behind(Instance(tenth.min(5)))));
     assert!(
         matches!(&behind, (15, error) if error.to_string().contains("lacks 4 instances")),
@@ -1025,7 +1026,7 @@ fn a_backup_ends_in_time_if_there_is_no_progress() {
     assert_eq!(question, Some(Transfer::Want(Instance(9))), "an older state is not fetched");
     fetching.hear(Transfer::Offer { until: Instance(9), bytes: 9 }, start).unwrap();
     let silence = ends(fetching, &|_| None);
-    assert!(matches!(silence, (10, BackupError::Silence)), "{silence:?}");
+    assert_matches!(silence, (10, BackupError::Silence));
 }
 
 proptest! {
@@ -1179,10 +1180,10 @@ fn a_damaged_increment_is_named_or_gives_the_right_state() {
     // A leader that needs these decrees gets a new full snapshot instead.
     disk.corrupt(&name, Vec::clear);
     assert!(leader.snapshotter.decrees(Instance(1)).is_err());
-    assert!(matches!(
+    assert_matches!(
         leader.snapshotter.offer(Instance(2)),
         Some(Transfer::Offer { until: Instance(2), .. })
-    ));
+    );
     assert!(leader.is_on(&shelf));
 }
 

@@ -1,5 +1,6 @@
 //! Rare cases that the simulator has found, each as a script that asserts that its case has happened.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -417,7 +418,7 @@ fn a_backup_from_a_slow_disk_does_not_depose_the_primary() {
     cluster.pass(3 * SECOND);
     assert_eq!(cluster.elections().len(), elections);
     let answers: Vec<Transfer> = cluster.answers();
-    assert!(matches!(answers[..], [Transfer::Piece { at: 0, .. }, ..]), "{answers:?}");
+    assert_matches!(answers[..], [Transfer::Piece { at: 0, .. }, ..]);
 }
 
 /// The request lies beyond the end of the file, so the primary only looks up its length.

@@ -1,5 +1,6 @@
 //! Tests of whole members whose machines are unlike: their clocks differ or step, or only some state machines panic.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::common::{Cluster, first_request, three_members};
@@ -65,7 +66,7 @@ fn whoever_panics_where_another_leader_applies_differs_and_a_restart_mends_it() 
         );
         assert_eq!(differing(&mut cluster), full);
         let backup = cluster.exchange(full[0], &Transfer::Want(Instance(0)));
-        assert!(matches!(&backup[..], [Transfer::Failed(why)] if why.contains("another state")));
+        assert_matches!(&backup[..], [Transfer::Failed(why)] if why.contains("another state"));
         for member in full {
             cluster.start_with_machine(*member, WELL);
         }
@@ -88,7 +89,7 @@ fn a_leader_that_differs_serves_nobody_even_alone_and_after_a_restart() {
     assert!(!is_served(&mut cluster));
     assert_eq!(differing(&mut cluster), [1]);
     cluster.start_with_machine(1, WELL);
-    assert!(matches!(cluster.ask(b"small"), Some(Answer::Reply(it)) if it[0] >= 3));
+    assert_matches!(cluster.ask(b"small"), Some(Answer::Reply(it)) if it[0] >= 3);
     assert_eq!(cluster.leader(1).executor().panics().1, 0);
 }
 
@@ -174,7 +175,7 @@ fn a_state_that_differs_is_not_rescued() {
     let file = cluster.folder.join(&cluster.config.members[0].data).join("leader/panics");
     std::fs::write(file, format!("differs {}\n", instance.0)).unwrap();
     let read = |machine| Rescued::read(&cluster.config, &cluster.folder, "n1", &machine, false);
-    assert!(matches!(read(AnyStateMachine::new(FULL)), Err(RescueError::Differs(..))));
+    assert_matches!(read(AnyStateMachine::new(FULL)), Err(RescueError::Differs(..)));
     assert_eq!(read(AnyStateMachine::new(WELL)).unwrap().commands, 1);
 }
 

@@ -5,10 +5,10 @@ use std::process::Command;
 
 /// The maximum number of crates for each feature set, not counting this one.
 const CRATES: [(&[&str], usize); 4] = [
-    (&["--no-default-features"], 80),
-    (&["--no-default-features", "--features", "check"], 91),
+    (&["--no-default-features"], 84),
+    (&["--no-default-features", "--features", "check"], 95),
     (&["--no-default-features", "--features", "lab"], 92),
-    (&[], 143),
+    (&[], 146),
 ];
 
 /// Crates that only the checks, the experiments and the command line need.

@@ -1,5 +1,6 @@
 //! Tests of what a change of members proves before it is made, and of what it must not lose: the log, and its watchers.
 
+use std::assert_matches;
 use std::fs;
 use std::io::Write;
 use std::net::UdpSocket;
@@ -32,7 +33,7 @@ fn fill(cluster: &Cluster, values: u32) {
     for key in 0..values {
         let put = KvCommand::Put { key: key.to_le_bytes().to_vec(), value: vec![7; 32_000] };
         let outcome = client.propose(&put.encode().unwrap(), Duration::from_secs(60)).unwrap();
-        assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
+        assert_matches!(outcome, Outcome::Done(_));
     }
 }
 

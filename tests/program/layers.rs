@@ -62,7 +62,7 @@ fn paths(text: &mut &str) -> Vec<String> {
     if all.is_empty() {
         return vec![head.to_owned()];
     }
-    *text = text.strip_prefix('}').unwrap_or(text);
+    *text = text.trim_prefix('}');
     all
 }
 

@@ -1,6 +1,8 @@
 //! Programs may build the released types field by field, and match all their variants. A new field or variant would
 //! break such a program, and this file would no longer compile. Never add one to these lists.
 
+use std::assert_matches;
+
 use synod::*;
 
 macro_rules! fields {
@@ -118,5 +120,5 @@ variants! {
 fn a_saved_run_with_pieces_still_shows_its_fault() {
     let run = "c29af2e7.e6e5278c.7c92c894.2739ad63.4cdff.7cea2a4c.2c13865d";
     let replayed = check::replay_run("member-lost-piece", Some("half-a-command"), run);
-    assert!(matches!(replayed, Err(check::ReplayedRunError::Violation(_))), "{replayed:?}");
+    assert_matches!(replayed, Err(check::ReplayedRunError::Violation(_)));
 }

@@ -7,6 +7,8 @@ use std::net::{SocketAddr, UdpSocket};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bincode::config::legacy;
+use bincode::serde::{decode_from_slice, encode_into_std_write, encode_to_vec};
 use omnipaxos::macros::Entry;
 use omnipaxos::util::LogEntry;
 use omnipaxos::{ClusterConfig, OmniPaxosConfig, ServerConfig};
@@ -49,7 +51,7 @@ pub fn load(clients: usize) -> Result<Vec<Duration>> {
     loop {
         while asked.len() < clients {
             asked.insert(next, Instant::now());
-            client.send(&bincode::serialize(&Command([next; 8]))?)?;
+            client.send(&encode_to_vec(Command([next; 8]), legacy())?)?;
             next += 1;
         }
         let mut name = [0; 8];
@@ -98,17 +100,17 @@ fn serve(
         let has_news = |at: usize| waiting.get(at).is_some_and(|it| !it.revents().is_empty());
         for _ in (0..BURST).take_while(|_| has_news(0)) {
             let Ok(length) = socket.recv(&mut buffer) else { break };
-            server.handle_incoming(bincode::deserialize(&buffer[..length])?);
+            server.handle_incoming(decode_from_slice(&buffer[..length], legacy())?.0);
         }
         for _ in (0..BURST).take_while(|_| has_news(1)) {
             let Some(Ok(length)) = front.as_ref().map(|it| it.recv(&mut buffer)) else { break };
-            let command: Command = bincode::deserialize(&buffer[..length])?;
+            let command: Command = decode_from_slice(&buffer[..length], legacy())?.0;
             server.append(command).map_err(|error| format!("{error:?}"))?;
         }
         server.take_outgoing_messages(&mut outgoing);
         for message in outgoing.drain(..) {
             bytes.clear();
-            bincode::serialize_into(&mut bytes, &message)?;
+            encode_into_std_write(&message, &mut bytes, legacy())?;
             socket.send_to(&bytes, addresses[(message.get_receiver() - LEADER) as usize])?;
         }
         for entry in server.read_decided_suffix(answered).unwrap_or_default() {

@@ -57,7 +57,7 @@ impl Front {
         if token.is_empty() {
             return Caller { user: certified_user.into(), ..default() };
         }
-        let token = digest_of(token.strip_prefix(b"Bearer ").unwrap_or(token));
+        let token = digest_of(token.trim_prefix(b"Bearer "));
         let mut used = self.used_tokens.lock();
         if used.len() < MAX_TOKENS {
             used.insert(token.clone());

@@ -1,6 +1,5 @@
 //! Serves a connection of HTTP/1.
 
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +29,7 @@ pub async fn serve(
         let request = request.map(RequestBody::Http1);
         let answer =
             routes::answer(Arc::clone(server), request, Instant::now(), Arc::clone(connection));
-        async { Ok::<_, Infallible>(answer.await) }
+        async { Ok::<_, !>(answer.await) }
     });
     let mut builder = Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(64 << 10);

@@ -53,7 +53,7 @@ impl Given {
 
     /// Returns the name of the option in etcd 3.6, where many have lost a prefix.
     pub fn name(&self) -> &'static str {
-        self.entry.name.strip_prefix("experimental-").unwrap_or(self.entry.name)
+        self.entry.name.trim_prefix("experimental-")
     }
 }
 
@@ -126,7 +126,7 @@ pub fn unknown_variables(all: &Variables) -> Vec<String> {
     let known: Vec<String> = table::entries().map(|(_, entry)| entry.variable()).collect();
     for (name, value) in all {
         let upper = name.trim_start_matches('\u{feff}').to_ascii_uppercase();
-        let meant = upper.strip_prefix("SYNOD_").unwrap_or(&upper);
+        let meant = upper.trim_prefix("SYNOD_");
         if !meant.starts_with("ETCD_") || known.contains(name) || is_of_service(name, value) {
             continue;
         }

@@ -21,7 +21,7 @@ pub fn duration(text: &str) -> Result<Duration, humantime::DurationError> {
 /// humantime refuses some of these: a sign, a point without a digit beside it, and a fraction that leaves a remainder.
 fn of_go(text: &str) -> Option<Duration> {
     let is_numeric = |letter: char| letter.is_ascii_digit() || letter == '.';
-    let mut rest = text.strip_prefix('+').unwrap_or(text);
+    let mut rest = text.trim_prefix('+');
     let mut sum = Duration::ZERO;
     loop {
         let (number, after) = rest.split_at(rest.find(|letter| !is_numeric(letter))?);

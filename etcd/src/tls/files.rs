@@ -116,7 +116,7 @@ fn from_pem(text: &str, wanted: Kind) -> Result<Vec<Object>, String> {
     let mut lines = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.starts_with('#'));
     let mut objects = Vec::new();
     while let Some(line) = lines.next() {
-        let label = line.strip_prefix("-----BEGIN ").and_then(|rest| rest.strip_suffix("-----"));
+        let label = line.strip_circumfix("-----BEGIN ", "-----");
         let Some(label) = label else {
             if line.contains("--BEG") || line.contains("--END") {
                 // The line is not shown, because it may have a key.

@@ -202,7 +202,7 @@ impl World {
 
 fn judge(History { calls, log, holds, .. }: &History) -> std::result::Result<(), String> {
     let require = |holds: bool, what: &str, call: &dyn std::fmt::Debug| {
-        holds.then_some(()).ok_or_else(|| format!("{what}: {call:?}"))
+        holds.ok_or_else(|| format!("{what}: {call:?}"))
     };
     let versions: BTreeMap<_, _> = log
         .iter()

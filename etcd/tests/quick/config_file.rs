@@ -1,5 +1,6 @@
 //! etcd's configuration file means what the same flags mean.
 
+use std::assert_matches;
 use std::fs;
 
 use fastrand::Rng;
@@ -90,7 +91,7 @@ fn what_has_no_effect_is_named() {
         ("config-file: other.yml", "", "a file cannot name another"),
     ] {
         let started = start_with(format!("{more}\nmax-txn-ops: 5"), line).unwrap();
-        assert!(matches!(&started.warnings[..], [only] if only.contains(words)), "{started:?}");
+        assert_matches!(&started.warnings[..], [only] if only.contains(words));
         assert_eq!(started.effect, expected);
     }
 }

@@ -1,5 +1,6 @@
 //! Members know each other by certificates, and nobody else gets in at their port.
 
+use std::assert_matches;
 use std::fs;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -113,10 +114,10 @@ async fn a_user_with_a_certificate_of_the_same_authority_gets_nothing_at_the_pee
 
     let url = cluster.peer_url(0).parse().unwrap();
     let refused = ask::identify(&url, Some(&certificates(&alice))).await;
-    assert!(matches!(refused, Err(Failure::Stranger(_) | Failure::Unreachable(_))), "{refused:?}");
+    assert_matches!(refused, Err(Failure::Stranger(_) | Failure::Unreachable(_)));
     ask::identify(&url, Some(&certificates(&peer))).await.unwrap();
     let for_clients = ask::identify(&cluster.url(0), None).await;
-    assert!(matches!(for_clients, Err(Failure::Refused(Status { code: UNIMPLEMENTED, .. }))));
+    assert_matches!(for_clients, Err(Failure::Refused(Status { code: UNIMPLEMENTED, .. })));
 
     // Without its certificates, the member does not run with an open port instead.
     cluster.kill(0);

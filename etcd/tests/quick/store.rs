@@ -1,5 +1,6 @@
 //! The state machine alone, with a clock that the tests set.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -400,7 +401,7 @@ fn a_deletion_at_the_compacted_revision_is_still_watched_after_a_restart() {
     log.pass(2000);
     let store = Store::restore(&log.store.snapshot()).unwrap();
     let step = step(&mut Watcher::new(&all_from(3), &store.keys), &store, 1000);
-    assert!(matches!(step, Step::Events { events, .. } if events[0].kind == DELETE));
+    assert_matches!(step, Step::Events { events, .. } if events[0].kind == DELETE);
 }
 
 #[test]

@@ -114,7 +114,7 @@ async fn a_token_works_at_each_member_and_no_secret_is_stored() {
     // etcd had this bug: CVE-2021-28235 showed passwords in its traces.
     cluster.must(&["snapshot", "save", "backup"]);
     for name in ["backup", "0.log", "1.log"] {
-        let text = String::from_utf8_lossy(&fs::read(cluster.path(name)).unwrap()).into_owned();
+        let text = String::from_utf8_lossy_owned(fs::read(cluster.path(name)).unwrap());
         assert!(!text.contains("open sesame") && !text.contains(token), "{name}");
         assert_eq!(text.contains("$2a$04$"), name == "backup");
     }

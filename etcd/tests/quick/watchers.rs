@@ -1,5 +1,6 @@
 //! What watchers cost: the tests count the work, and do not time it.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use fastrand::Rng;
@@ -175,7 +176,7 @@ fn the_index_of_the_history_finds_keys_that_differ_only_at_the_end() {
     }
     let request = WatchCreateRequest { key: long_key(205), start_revision: 2, ..default() };
     let step = Watcher::new(&request, &keys).step(&keys, &default(), &mut Budget::of(1000));
-    assert!(matches!(step, Step::Events { events, .. } if events.len() == 1));
+    assert_matches!(step, Step::Events { events, .. } if events.len() == 1);
 }
 
 /// The revision is too long for one step on the serving thread, and for one call that dispatches.
@@ -212,5 +213,5 @@ fn a_step_stops_early_in_a_long_revision_and_never_splits_it() {
         |bytes, max_keys| watcher.step(&keys, &index, &mut Budget { bytes, keys: max_keys });
     assert_eq!(step(usize::MAX, 100), Step::NeedsKeys);
     let Step::NeedsBytes(bytes) = step(1000, usize::MAX) else { panic!() };
-    assert!(matches!(step(bytes, usize::MAX), Step::Events { events, .. } if events.len() == 4500));
+    assert_matches!(step(bytes, usize::MAX), Step::Events { events, .. } if events.len() == 4500);
 }

@@ -79,7 +79,7 @@ fn have_equal_rows(signs: &Path, config: &ClusterConfig) -> Result<(), DiskError
             "SELECT group_concat(concat_ws(' ', rowid, account, amount, trim(note))) FROM moves";
         states.insert(own.db.query_one(all, [], |row| row.get::<_, String>(0))?);
     }
-    (states.len() == 1).then_some(()).ok_or("the databases differ".into())
+    (states.len() == 1).ok_or("the databases differ".into())
 }
 
 fn main() -> Result<ExitCode, DiskError> {

@@ -564,7 +564,7 @@ impl<A: CheckableActor> Universe<A> {
             let error = |actor, input| UniverseError::NotDeterministic { actor, input };
             return self.fail_on(actor, stimulus, error);
         }
-        let reaction = Some(one?).filter(|_| is_inside);
+        let reaction = is_inside.then_some(one?);
         self.scale.bytes += 2 * ENTRY + reaction.as_ref().map_or(0, |it| size_of_val(&*it.effects));
         self.tables[actor].reactions.insert((stimulus, to), reaction.clone());
         reaction

@@ -43,11 +43,13 @@ pub(crate) fn run(args: &Args) -> Verdict {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
     fn the_name_of_earlier_versions_works() {
         let args = ["bench", "durable", "--clients", "64", "--commands", "1000000", "--json"];
-        assert!(matches!(Args::try_parse_from(args).unwrap().what, What::Durable(_)));
+        assert_matches!(Args::try_parse_from(args).unwrap().what, What::Durable(_));
     }
 }

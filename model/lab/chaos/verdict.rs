@@ -421,6 +421,8 @@ impl<'e> Requests<'e> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::machine::kv::KvStore;
     use crate::model::lab::chaos::workload::StoreWorkload;
@@ -526,7 +528,7 @@ mod tests {
         let (mut asked, history) = sound();
         let Told::Done(done) = &mut asked[1].told else { unreachable!() };
         done.answer = done.answer.without_reply();
-        assert!(matches!(done.answer, Answer::NotKept(_)));
+        assert_matches!(done.answer, Answer::NotKept(_));
         let verdict = judge(&asked, &[history.clone(), history]);
         assert!(verdict.holds() && verdict.acknowledged == 3, "{verdict:?}");
     }

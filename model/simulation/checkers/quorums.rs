@@ -77,8 +77,8 @@ impl Quorums {
                 update(since, false);
             }
             update(since, is_sound);
-            for other in 0..number {
-                update(&mut self.linked_since[number][other], are_linked(number, other));
+            for (other, since) in self.linked_since[number][..number].iter_mut().enumerate() {
+                update(since, are_linked(number, other));
             }
         }
         if has_changed {
@@ -142,7 +142,7 @@ impl Quorums {
 }
 
 fn members_of(set: Set) -> impl Iterator<Item = usize> {
-    (0..(Set::BITS - set.leading_zeros()) as usize).filter(move |member| set >> member & 1 == 1)
+    (0..set.bit_width() as usize).filter(move |member| set >> member & 1 == 1)
 }
 
 /// Returns the members with the acceptors of an epoch and those with its leaders, each with the number that is needed.

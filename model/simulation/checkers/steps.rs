@@ -339,7 +339,7 @@ impl EpochChecker {
         let place = self.places.entry(vote.instance).or_default();
         let cast = Act::Voted(acceptor, vote.ballot, place.name(&vote.decree));
         let Vote { instance, ballot, decree } = vote;
-        place.acts.contains(&cast).then_some(()).ok_or_else(|| {
+        place.acts.contains(&cast).ok_or_else(|| {
             let words =
                 format!("{acceptor} tells of {decree} under {ballot}, and has not saved it");
             Failure::of(*instance, vec![("votes are saved before they are told of", words)])

@@ -104,7 +104,7 @@ impl Links {
     }
 
     /// Returns the delay of each copy of a datagram that arrives: none if it is lost, and two if it is repeated.
-    pub fn delays(&mut self, link: Link, bytes: usize) -> SmallVec<[Duration; 2]> {
+    pub fn delays(&mut self, link: Link, bytes: usize) -> SmallVec<Duration, 2> {
         if self.loses(link, bytes) {
             return SmallVec::new();
         }

@@ -1,6 +1,8 @@
 //! Tests the admission of roles. The roles save their files in real folders, but have no network: the tests pass the
 //! handshakes from role to role. A journal is represented only by its id and its entry count.
 
+use std::assert_matches;
+
 use super::*;
 use crate::compat::HostError;
 use crate::env::folder::Directory;
@@ -296,7 +298,7 @@ fn only_n2(disks: &Disks) -> Roles {
 fn a_copy_from_before_a_start_is_refused_although_nothing_was_saved_since() {
     let disks = has_run("marked");
     let mut up = only_n2(&disks);
-    assert!(matches!(restart_n1(&disks, &mut up, [0, 100]), [Ok(true), Ok(true)]));
+    assert_matches!(restart_n1(&disks, &mut up, [0, 100]), [Ok(true), Ok(true)]);
     let again = restart_n1(&disks, &mut up, [0, 100]);
     assert!(
         matches!(again, [Ok(false) | Err(_), Err(Stop::WentBack { remembered: 101, .. })]),
@@ -314,8 +316,8 @@ fn a_copy_from_before_a_start_is_refused_although_nothing_was_saved_since() {
 fn the_right_disk_is_admitted_after_a_copy_was_refused() {
     let disks = has_run("put-back");
     let mut up = only_n2(&disks);
-    assert!(matches!(restart_n1(&disks, &mut up, [0, 99]), [Ok(false), Err(_)]));
-    assert!(matches!(restart_n1(&disks, &mut up, [0, 100]), [Ok(true), Ok(true)]));
+    assert_matches!(restart_n1(&disks, &mut up, [0, 99]), [Ok(false), Err(_)]);
+    assert_matches!(restart_n1(&disks, &mut up, [0, 100]), [Ok(true), Ok(true)]);
     assert!(up.values().all(|role| role.admission.refused().is_empty()));
 }
 

@@ -163,7 +163,7 @@ impl Streams {
         self.incoming_bytes -= frame.len();
         let mut stream = quic.recv_stream(id);
         let mut chunks = stream.read(true).ok()?;
-        let mut arrived = SmallVec::<[Bytes; 32]>::new();
+        let mut arrived = SmallVec::<Bytes, 32>::new();
         let end = loop {
             match chunks.next(usize::MAX) {
                 Ok(Some(chunk)) => arrived.push(chunk.bytes),

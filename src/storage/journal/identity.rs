@@ -424,6 +424,7 @@ fn segment_number(name: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::fs;
 
     use proptest::prelude::*;
@@ -579,7 +580,7 @@ mod tests {
         );
         let text = fs::read_to_string(path.join(CLUSTER)).unwrap();
         fs::write(path.join(CLUSTER), text.replace("member n1", "member n2")).unwrap();
-        assert!(matches!(open(cluster(1)), Err(JournalError::Damaged { .. })));
+        assert_matches!(open(cluster(1)), Err(JournalError::Damaged { .. }));
     }
 
     /// If an old journal was started with the wrong cluster's file, an operator must remove two files beside it.

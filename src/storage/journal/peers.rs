@@ -336,6 +336,8 @@ impl Known {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::env::folder::Directory;
     use crate::membership::identity::{ClusterDigest, ClusterId};
@@ -477,9 +479,9 @@ mod tests {
         open().unwrap().join().unwrap();
         assert_eq!(open().unwrap().of("n2/leader"), known);
         write(8);
-        assert!(matches!(open(), Err(PeersError::OtherCluster)));
+        assert_matches!(open(), Err(PeersError::OtherCluster));
         fs::write(path.join(FILE), seal("synod peers 4\n")).unwrap();
-        assert!(matches!(open(), Err(PeersError::Newer { version: 4 })));
+        assert_matches!(open(), Err(PeersError::Newer { version: 4 }));
     }
 
     /// A member that has taken part with a name of its own cannot go back to the name in the file, or change its name.
@@ -519,6 +521,6 @@ mod tests {
         );
         let huge = vec![b'x'; MAX_TEXT + 1];
         fs::write(path.join(FILE), huge).unwrap();
-        assert!(matches!(open("n1/leader"), Err(PeersError::Io(_))));
+        assert_matches!(open("n1/leader"), Err(PeersError::Io(_)));
     }
 }

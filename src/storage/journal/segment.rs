@@ -531,11 +531,13 @@ pub(super) fn verify(owner: &[u8], entries: &[u8], records: &[Record]) -> Result
         (at, rest) = (end, left);
     }
     let faithful = at == entries.len() && rest.is_empty();
-    faithful.then_some(()).ok_or(EntryError::Unfaithful(records.len()))
+    faithful.ok_or(EntryError::Unfaithful(records.len()))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::paxos::{Ballot, ClientId, Command, Decree, Instance, LeaderId, RequestId, Vote};
 
@@ -622,10 +624,10 @@ mod tests {
             encode_entry(OWNER, 1, 1, payload, &mut bytes);
             decode_entry(OWNER, &bytes, 0)
         };
-        assert!(matches!(found(&[0]), Found::Entry(..)));
+        assert_matches!(found(&[0]), Found::Entry(..));
         assert_eq!(found(&[0, 0]), Found::Unreadable(DecodeError::Trailing(1)));
-        assert!(matches!(found(&[1, 99]), Found::Unreadable(DecodeError::Value(_))));
-        assert!(matches!(found(&[9]), Found::Unreadable(DecodeError::End(1))));
+        assert_matches!(found(&[1, 99]), Found::Unreadable(DecodeError::Value(_)));
+        assert_matches!(found(&[9]), Found::Unreadable(DecodeError::End(1)));
         let long = DecodeError::TooLong { bytes: MOST_PAYLOAD + 1, most: MOST_PAYLOAD };
         assert_eq!(found(&vec![0; MOST_PAYLOAD + 1]), Found::Unreadable(long));
     }

@@ -4,6 +4,7 @@
 mod steps;
 mod toys;
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -457,7 +458,7 @@ fn fair_runs_are_found_as_by_a_fixpoint() {
 #[test]
 fn actors_that_cannot_be_checked_are_refused_by_name() {
     let fickle = Universe::new(vec![Toy::fickle()], Faults::NONE);
-    assert!(matches!(fickle.err(), Some(UniverseError::NotDeterministic { .. })));
+    assert_matches!(fickle.err(), Some(UniverseError::NotDeterministic { .. }));
     let mut universe = Universe::new(vec![Toy::panicking()], Faults::NONE).unwrap();
     let error = Symbolic::new(&mut universe).reach().unwrap_err();
     assert!(
@@ -514,7 +515,7 @@ impl Observer<Toy> for Anything {
 #[test]
 fn more_actors_than_a_byte_numbers_are_refused() {
     let too_many = Universe::new(vec![Toy::idle(0); 129], Faults::NONE);
-    assert!(matches!(too_many.err(), Some(UniverseError::TooMany { what: "actors", .. })));
+    assert_matches!(too_many.err(), Some(UniverseError::TooMany { what: "actors", .. }));
     let mut universe = Universe::new(vec![Toy::idle(0); 128], Faults::NONE).unwrap();
     let mut symbolic = Symbolic::new(&mut universe);
     let reach = symbolic.reach().unwrap();

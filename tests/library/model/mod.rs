@@ -3,6 +3,7 @@
 
 mod mutants;
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
@@ -280,7 +281,7 @@ fn states_that_differ_only_in_the_names_of_acceptors_are_visited_once() {
     // after it has sent a message to only one of them.
     for name in ["dueling", "leader-crashes"] {
         let refused = check(system(name).unwrap(), Held::ToProperties, Backend::Symmetry, &|_| {});
-        assert!(matches!(refused, Err(CheckError::NotAlike(other)) if other == name));
+        assert_matches!(refused, Err(CheckError::NotAlike(other)) if other == name);
     }
 }
 

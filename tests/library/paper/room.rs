@@ -1,5 +1,6 @@
 //! Limits that keep the log, the state and the messages within the memory.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use super::bench::*;
@@ -147,7 +148,7 @@ fn a_full_store_takes_what_cannot_make_it_larger() {
     assert_eq!(bench.hear(client(0), Message::Request(ask(2, set))), full(2));
     assert_eq!(bench.hear(client(0), Message::Request(put(1))), [], "it is proposed already");
     let answered = bench.hear(client(0), Message::Request(put(0)));
-    assert!(matches!(answered[..], [(_, Message::Reply { .. })]), "{answered:?}");
+    assert_matches!(answered[..], [(_, Message::Reply { .. })]);
     assert!(is_taken(
         bench.hear(client(0), Message::Request(ask(3, KvCommand::Get { key: key() })))
     ));

@@ -79,7 +79,7 @@ impl Layout {
     pub fn new(local_states: impl Iterator<Item = usize>) -> Self {
         let mut shift = 0;
         let field = |count: usize| {
-            let width = usize::BITS - count.leading_zeros() + 1;
+            let width = count.bit_width() + 1;
             shift += width;
             (shift - width, width)
         };

@@ -60,7 +60,7 @@ const LARGE_FRAME: usize = 4 << 10;
 struct Peer {
     /// The established connections, and those that this side has dialled. The oldest comes first.
     /// Invariant: there is at least one.
-    connections: SmallVec<[ConnectionHandle; 2]>,
+    connections: SmallVec<ConnectionHandle, 2>,
     /// Invariant: this is one of `connections`, and is established.
     current: Option<ConnectionHandle>,
     queue: SendQueue,
@@ -134,7 +134,7 @@ impl Connections {
         if dial.is_behind_others {
             Some(age).filter(|age| *age < HANDSHAKE_TIMEOUT)
         } else {
-            Some(Duration::ZERO).filter(|_| age < CLIENT_SILENCE)
+            (age < CLIENT_SILENCE).then_some(Duration::ZERO)
         }
     }
 
@@ -198,7 +198,7 @@ impl Connections {
         now: Instant,
         output: &mut dyn Output,
     ) -> bool {
-        let mut touched = SmallVec::<[ConnectionHandle; 2]>::new();
+        let mut touched = SmallVec::<ConnectionHandle, 2>::new();
         let mut are_of_members = true;
         for packet in packets {
             match self.route(from, packet, now, output) {
