@@ -39,7 +39,7 @@ use crate::storage::journal::peers::Peers;
 use crate::storage::journal::segment::SEGMENT;
 use crate::storage::recording::Recorder;
 use crate::storage::snapshots::{
-    BEGINNING, LoadError, SnapshotDir, SnapshotError, SnapshotFile, Snapshotter, Stored,
+    BEGINNING, LastStateError, SnapshotDir, SnapshotError, SnapshotFile, Snapshotter, Stored,
 };
 use crate::wire::me::Me;
 
@@ -321,10 +321,10 @@ impl<'a> Installation<'a> {
             snapshots.last()
         };
         let last = last.map_err(|error| match error {
-            LoadError::Folder(source) => {
+            LastStateError::Folder(source) => {
                 MemberError::Folder { path: path.to_owned(), source }.into()
             }
-            LoadError::File(name, error) => self.unusable(path.join(name), error, machine),
+            LastStateError::File(name, error) => self.unusable(path.join(name), error, machine),
         })?;
         let last = match (last, self.config.begins) {
             (None, Some(state)) => self

@@ -17,7 +17,7 @@ use crate::storage::epoch;
 use crate::storage::journal::disk::{JournalError, records};
 use crate::storage::journal::identity::{Label, PANICS};
 use crate::storage::journal::peers::check_machine;
-use crate::storage::snapshots::{LoadError, SnapshotDir, SnapshotError, SnapshotFile};
+use crate::storage::snapshots::{LastStateError, SnapshotDir, SnapshotError, SnapshotFile};
 
 /// The data directory of a member, which cannot start while this value lives.
 #[derive(Debug)]
@@ -85,16 +85,16 @@ impl StoppedMember {
         let snapshots = SnapshotDir::new(&self.environment, &path, &self.cluster, machine);
         let last = if self.environment.is_folder(&path) { snapshots.last() } else { Ok(None) };
         let last = last.map_err(|error| match error {
-            LoadError::Folder(source) => MemberError::Folder { path, source },
-            LoadError::File(_, SnapshotError::Outdated(outdated)) => {
+            LastStateError::Folder(source) => MemberError::Folder { path, source },
+            LastStateError::File(_, SnapshotError::Outdated(outdated)) => {
                 MemberError::Unknown(outdated.to_string())
             }
-            LoadError::File(name, SnapshotError::Damaged) => MemberError::Unknown(format!(
+            LastStateError::File(name, SnapshotError::Damaged) => MemberError::Unknown(format!(
                 "{} is damaged. Move it away, or leave it out of a copy of the disk, and try again: an \
                  earlier snapshot and the votes may have the whole state",
                 path.join(name).display()
             )),
-            LoadError::File(name, source) => {
+            LastStateError::File(name, source) => {
                 MemberError::Snapshot { path: path.join(name), source }
             }
         })?;

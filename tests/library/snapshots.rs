@@ -33,7 +33,7 @@ use crate::paxos::{
 use crate::storage::disk_machine::{DiskError, DiskMachine};
 use crate::storage::history_hash::Chain;
 use crate::storage::snapshots::{
-    Fetch, History, LoadError, MOST_HISTORIES, PIECE, SnapshotDir, SnapshotError, Snapshotter,
+    Fetch, History, LastStateError, MOST_HISTORIES, PIECE, SnapshotDir, SnapshotError, Snapshotter,
     Stored, Task, Transfer,
 };
 
@@ -160,7 +160,7 @@ fn a_snapshot_of_another_cluster_is_refused() {
     put(&shelf, &stored(40, 50));
     let store = AnyStateMachine::new(KvStore::default());
     let other = SnapshotDir::new(&environment, Path::new("/data"), &cluster(8), &store);
-    let Err(LoadError::File(_, refused)) = other.last() else { panic!("it is not refused") };
+    let Err(LastStateError::File(_, refused)) = other.last() else { panic!("it is not refused") };
     assert!(matches!(refused, SnapshotError::Foreign(_)), "{refused}");
 }
 
@@ -445,7 +445,7 @@ fn a_folder_that_cannot_be_listed_is_not_taken_for_a_damaged_file() {
     let Machine { disk, shelf, .. } = machine();
     put(&shelf, &stored(10, 0));
     fail_all(Call::Read, &disk);
-    assert_matches!(shelf.last(), Err(LoadError::Folder(_)));
+    assert_matches!(shelf.last(), Err(LastStateError::Folder(_)));
 }
 
 #[test]
@@ -1168,7 +1168,7 @@ fn a_damaged_increment_is_named_or_gives_the_right_state() {
     for at in 0..whole.len() {
         disk.corrupt(&name, |bytes| bytes[at] ^= 1 << (at % 8));
         assert!(
-            matches!(shelf.last(), Err(LoadError::File(file, _)) if file == name)
+            matches!(shelf.last(), Err(LastStateError::File(file, _)) if file == name)
                 || leader.is_on(&shelf),
             "byte {at}"
         );

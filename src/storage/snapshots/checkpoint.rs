@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::snapshot_dir::{Form, LoadError, SnapshotDir, SnapshotFile, Stored};
+use super::snapshot_dir::{Form, LastStateError, SnapshotDir, SnapshotFile, Stored};
 use crate::env::buggify::Site;
 use crate::paxos::{AnyStateMachine, Instance, PAXOS, RestoreError, Snapshot, StateMachine};
 
@@ -85,7 +85,7 @@ impl SnapshotDir {
     }
 
     /// Like [`last`](Self::last), but goes on with this state machine on disk if it can.
-    pub fn resume(&self, own: &AnyStateMachine) -> Result<Option<Stored>, LoadError> {
+    pub fn resume(&self, own: &AnyStateMachine) -> Result<Option<Stored>, LastStateError> {
         let end = self.last_full(Instance(u64::MAX)).map(|full| self.reach(full));
         let leading_there =
             self.checkpoints().into_iter().filter(|until| Some(self.reach(*until)) == end);

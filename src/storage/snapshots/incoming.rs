@@ -35,8 +35,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub(super) struct Setbacks {
     /// The first instance after the last snapshot that the leader has tried to fetch.
     until: Instance,
-    /// When that fetch has begun.
-    began_at: Option<Instant>,
     /// Why the file cannot be written.
     pub(super) fetch: Option<Trouble>,
     pub(super) restore: Option<Trouble>,
@@ -59,12 +57,18 @@ impl Setbacks {
         self.restore.as_ref().map_or(0, |trouble| trouble.failures)
     }
 
-    fn on_failed_restore(&mut self, error: &SnapshotError, now: Instant, buggify: Buggify) {
+    fn on_failed_restore(
+        &mut self,
+        file: Fetched,
+        error: &SnapshotError,
+        now: Instant,
+        buggify: Buggify,
+    ) {
         let growth = 2_u32.saturating_pow(self.failed_restores());
         let pause = match error {
             SnapshotError::Damaged => FIRST_SHORT_PAUSE.saturating_mul(growth),
             SnapshotError::File(_) => {
-                let attempt = now - self.began_at.unwrap_or(now);
+                let attempt = now - file.began_at;
                 let longest = CHEAP_PAUSE.max(PAUSE_PER_ATTEMPT * attempt);
                 FIRST_SHORT_PAUSE.saturating_mul(growth).min(longest)
             }
@@ -99,6 +103,8 @@ pub(super) struct Fetched {
     from: Id,
     until: Instance,
     bytes: u64,
+    /// When its fetch has begun.
+    began_at: Instant,
 }
 
 impl Snapshotter {
@@ -139,7 +145,6 @@ impl Snapshotter {
                 }
                 let former = self.incoming.take();
                 self.setbacks.until = until;
-                self.setbacks.began_at = Some(now);
                 let file = self.setbacks.on_write(dir.begin(until))?;
                 let fetch = Fetch::new(until, bytes, file, from, now).buggified(dir.buggify());
                 let fetch = match former {
@@ -197,9 +202,12 @@ impl Snapshotter {
         let (Some(dir), Some(incoming)) = (&self.dir, &mut self.incoming) else { return Ok(None) };
         let now = dir.environment().now();
         let file = match incoming {
-            Incoming::Fetch(fetch) => {
-                Fetched { from: fetch.from(), until: fetch.until(), bytes: fetch.bytes() }
-            }
+            Incoming::Fetch(fetch) => Fetched {
+                from: fetch.from(),
+                until: fetch.until(),
+                bytes: fetch.bytes(),
+                began_at: fetch.began_at(),
+            },
             Incoming::Waiting { file, .. } => *file,
             Incoming::Restore { .. } => return Ok(None),
         };
@@ -260,7 +268,7 @@ impl Snapshotter {
             }
             Err(error) => error,
         };
-        self.setbacks.on_failed_restore(&error, now, dir.buggify());
+        self.setbacks.on_failed_restore(file, &error, now, dir.buggify());
         if matches!(error, SnapshotError::Damaged) {
             self.setbacks.sender_of_damaged = Some(file.from);
         }

@@ -54,7 +54,8 @@ use self::outgoing::Outgoing;
 pub use self::progress::{ProgressLog, Task, TaskProgress, Trouble};
 use self::snapshot_dir::Form;
 pub use self::snapshot_dir::{
-    LoadError, PREFIX, SnapshotDir, SnapshotError, SnapshotFile, Stored, is_snapshot, is_temporary,
+    LastStateError, PREFIX, SnapshotDir, SnapshotError, SnapshotFile, Stored, is_snapshot,
+    is_temporary,
 };
 #[cfg(feature = "full")]
 pub use self::transfer::PIECE;

@@ -208,18 +208,19 @@ impl SnapshotDir {
     }
 
     /// Reads the last full snapshot, if there is one, and applies the increments after it.
-    pub fn last(&self) -> Result<Option<Stored>, LoadError> {
+    pub fn last(&self) -> Result<Option<Stored>, LastStateError> {
         let folder = self.folder();
-        let ends = Self::ends(&*folder).map_err(LoadError::Folder)?;
+        let ends = Self::ends(&*folder).map_err(LastStateError::Folder)?;
         let Some(name) = ends.first().copied().map(name) else { return Ok(None) };
-        let full =
-            self.read(&name, &Progress::default()).map_err(|error| LoadError::File(name, error))?;
+        let full = self
+            .read(&name, &Progress::default())
+            .map_err(|error| LastStateError::File(name, error))?;
         self.with_increments(full).map(Some)
     }
 
-    pub(super) fn with_increments(&self, mut last: Stored) -> Result<Stored, LoadError> {
+    pub(super) fn with_increments(&self, mut last: Stored) -> Result<Stored, LastStateError> {
         let later = Self::increments_from(&*self.folder(), last.snapshot.until);
-        let later = later.map_err(LoadError::Folder)?;
+        let later = later.map_err(LastStateError::Folder)?;
         let mut log = ProgressLog::new(self.environment.now());
         for (done, instances) in later.iter().enumerate() {
             if log.is_due(self.environment.now()) {
@@ -228,7 +229,7 @@ impl SnapshotDir {
             }
             last = self
                 .follow(last, instances)
-                .map_err(|error| LoadError::File(increment::name(instances), error))?;
+                .map_err(|error| LastStateError::File(increment::name(instances), error))?;
         }
         Ok(last)
     }
@@ -600,7 +601,7 @@ impl SnapshotError {
 
 /// Why a leader's last state cannot be loaded from its folder.
 #[derive(Debug)]
-pub enum LoadError {
+pub enum LastStateError {
     /// The folder cannot be listed.
     Folder(io::Error),
     /// The file with this name cannot be used.

@@ -227,6 +227,10 @@ impl Fetch {
         self.from
     }
 
+    pub fn began_at(&self) -> Instant {
+        self.began_at
+    }
+
     /// Remembers that another leader offers the same snapshot file. If the current leader does not answer, the next
     /// requests go to the other leader.
     pub fn offered_by(&mut self, from: Id, now: Instant) {
