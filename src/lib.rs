@@ -37,6 +37,8 @@
 // Features select modules, public items, and code that needs an optional crate or module. All other items are always
 // compiled, so only `full`, which has all their callers, can tell which of them are dead.
 #![cfg_attr(not(feature = "full"), allow(dead_code))]
+// The browser has no runtime, for which the protocol exports some names.
+#![cfg_attr(target_family = "wasm", allow(unused_imports))]
 
 #[cfg(not(target_family = "wasm"))]
 mod bounded;
