@@ -311,15 +311,23 @@ fn a_link_to_a_lesson_asks_before_it_answers() {
     has_no_errors(&page, &explorer.link);
 }
 
-/// The libraries in the folder of this build, the newest first. Some may lack the feature `check`.
+fn entries(folder: PathBuf) -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(folder).into_iter().flatten().map(|entry| entry.unwrap().path())
+}
+
+/// The folders with the crates of this build. Cargo keeps each in `build/PACKAGE/HASH/out`.
+fn outputs() -> Vec<PathBuf> {
+    let build = Path::new(env!("CARGO_BIN_EXE_synod")).with_file_name("build");
+    entries(build).flat_map(entries).map(|unit| unit.join("out")).collect()
+}
+
+/// The libraries of this build, the newest first. Some may lack the feature `check`.
 fn libraries() -> Vec<PathBuf> {
-    let deps = Path::new(env!("CARGO_BIN_EXE_synod")).with_file_name("deps");
-    let files = fs::read_dir(deps).unwrap().map(|file| file.unwrap().path());
     let is = |path: &PathBuf| {
         let name = path.file_name().unwrap().to_string_lossy();
         name.starts_with("libsynod-") && name.ends_with(".rlib")
     };
-    let mut found: Vec<PathBuf> = files.filter(is).collect();
+    let mut found: Vec<PathBuf> = outputs().into_iter().flat_map(entries).filter(is).collect();
     found.sort_by_key(|path| std::cmp::Reverse(path.metadata().unwrap().modified().unwrap()));
     found
 }
@@ -332,7 +340,7 @@ fn passes(folder: &Path, test: &str) -> bool {
         let mut command = Command::new("rustc");
         command.args(["--edition", "2024", "--test", "-o"]).args([&program, &source]);
         command.arg("--extern").arg(format!("synod={}", library.display()));
-        command.arg("-L").arg(format!("dependency={}", library.parent().unwrap().display()));
+        command.args(outputs().iter().map(|out| format!("-Ldependency={}", out.display())));
         command.output().unwrap().status.success()
     };
     assert!(libraries().iter().any(compiles), "no library compiles this test:\n{test}");
