@@ -6,7 +6,7 @@ use std::process::Command;
 /// The maximum number of crates for each feature set, not counting this one.
 const CRATES: [(&[&str], usize); 4] = [
     (&["--no-default-features"], 84),
-    (&["--no-default-features", "--features", "check"], 95),
+    (&["--no-default-features", "--features", "check"], 94),
     (&["--no-default-features", "--features", "lab"], 92),
     (&[], 146),
 ];
