@@ -55,9 +55,10 @@ pub enum Wanted {
     Current,
 }
 
-/// What the application gets for a read: a read-only view of the state machine, and the first log position that the
-/// view does not include. For a state machine on disk, the third field keeps its directory from being deleted.
-pub type Delivery = (AnyView, Instance, Option<Arc<Place>>);
+/// What the application gets for a read: a read-only view of the state machine, the first log position that the view
+/// does not include, and the cluster's time. For a state machine on disk, the last field keeps its directory from being
+/// deleted.
+pub type Delivery = (AnyView, Instance, Duration, Option<Arc<Place>>);
 
 /// Why the application gets no read-only view of the state machine.
 #[derive(Clone, Debug)]
@@ -319,7 +320,13 @@ impl Readers {
 
     /// Answers each read request for which the state machine is now recent enough, with a read-only view of it. Fails
     /// all requests instead if the state machine has diverged from those of the other members.
-    pub(super) fn deliver(&mut self, soundness: Soundness, view: View<'_>, out: &Outbox) {
+    pub(super) fn deliver(
+        &mut self,
+        soundness: Soundness,
+        time: Duration,
+        view: View<'_>,
+        out: &Outbox,
+    ) {
         if let Some(read) = self.read.take_if(|read| is_answered(read.id, view, out))
             && !read.orders.is_empty()
         {
@@ -344,7 +351,7 @@ impl Readers {
         let machine = leader.executor().machine();
         let mut shared_result = None;
         for (_, orders) in self.waiting.extract_if(..=end, |_, _| true) {
-            let result = shared_result.get_or_insert_with(|| create_delivery(machine, end));
+            let result = shared_result.get_or_insert_with(|| create_delivery(machine, end, time));
             for order in &orders {
                 order.fill(result.clone());
             }
@@ -368,10 +375,10 @@ fn applied_end(view: View<'_>) -> Instance {
 
 /// Creates a read-only view of `machine` for the application. `end` is the first log position that `machine` has not
 /// applied.
-fn create_delivery(machine: &AnyStateMachine, end: Instance) -> Filled {
+fn create_delivery(machine: &AnyStateMachine, end: Instance, time: Duration) -> Filled {
     let machine_view = machine.view().map_err(Failure::Machine)?;
     let place = OnDisk::of(machine).and_then(OnDisk::place);
-    Ok((machine_view, end, place))
+    Ok((machine_view, end, time, place))
 }
 
 impl Drop for Readers {

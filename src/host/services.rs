@@ -549,7 +549,7 @@ impl Services {
             divergence.poll(view, out);
             soundness = divergence.soundness();
         }
-        leader.readers.deliver(soundness, view, out);
+        leader.readers.deliver(soundness, leader.submitter.time(view), view, out);
     }
 
     /// Decides when and in which form the queued messages are sent. Also adjusts the election timeout.

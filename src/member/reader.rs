@@ -118,9 +118,10 @@ impl<V: Send + Sync + 'static> Future for Look<V> {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let Some(order) = &self.order else { return Poll::Ready(Err(LookError::NoLeader)) };
         order.poll(context.waker()).map(|delivery| match delivery {
-            Ok((view, end, place)) => Ok(Seen {
+            Ok((view, end, time, place)) => Ok(Seen {
                 view: view.downcast().map_err(|_| LookError::OtherType(type_name::<V>()))?,
                 end,
+                time,
                 place,
             }),
             Err(Failure::Ended) => Err(LookError::Ended),
@@ -151,6 +152,7 @@ impl<V: Send + Sync + 'static> Look<V> {
 pub struct Seen<V> {
     view: Arc<V>,
     end: Instance,
+    time: Duration,
     /// It is dropped after the view.
     place: Option<Arc<Place>>,
 }
@@ -160,11 +162,17 @@ impl<V> Seen<V> {
     pub fn end(&self) -> Instance {
         self.end
     }
+
+    /// Returns the cluster's time when the view was taken. It is the clock of [`Context::time`](crate::Context::time),
+    /// and goes on while no command is applied. Compare a stored deadline with it, because a wall clock may have stepped.
+    pub fn time(&self) -> Duration {
+        self.time
+    }
 }
 
 impl<V> Clone for Seen<V> {
     fn clone(&self) -> Self {
-        Seen { view: Arc::clone(&self.view), end: self.end, place: self.place.clone() }
+        Seen { view: Arc::clone(&self.view), place: self.place.clone(), ..*self }
     }
 }
 

@@ -96,6 +96,11 @@ impl Submitter {
         holds(are_members, "the clock or the version of a former member is kept")
     }
 
+    /// Returns the [`Context::time`](crate::Context::time) that a command would get if it were proposed now.
+    pub(super) fn time(&self, view: View<'_>) -> Duration {
+        self.clock.time(view.now)
+    }
+
     /// Returns the cluster's time, in milliseconds since 1970.
     fn millis(&self, view: View<'_>) -> u64 {
         self.clock.time(view.now).as_millis() as u64
