@@ -43,11 +43,13 @@ impl World {
     pub fn new(scenario: &Scenario, variant: Variant, cases: Vec<Cases>) -> Result<Self, Failure> {
         let mut random = Rng::with_seed(!scenario.seed);
         let mut cluster = Cluster::new(&scenario.cluster, variant, random.fork())?;
+        let expectations = scenario.expectations();
+        cluster.counts_upkeep = expectations.steady_surge.is_some();
         Ok(World {
             scenario: scenario.clone(),
             faults: Faults::new(&scenario.faults, random.fork()),
             clients: Clients::new(&scenario.load, &mut cluster, random.fork())?,
-            checkers: Checkers::new(&cluster, scenario.expectations(), cases, random.fork())?,
+            checkers: Checkers::new(&cluster, expectations, cases, random.fork())?,
             tracer: Tracer::new(variant.level, &cluster.config).map_err(Failure::new)?,
             cluster,
             checks_at: Time::ZERO,

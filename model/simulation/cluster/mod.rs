@@ -26,6 +26,7 @@ pub mod sockets;
 pub mod summary;
 pub mod traced;
 pub mod turn;
+mod upkeep;
 mod verbs;
 pub mod watched;
 
@@ -96,6 +97,8 @@ pub struct Statistics {
     pub digest: u64,
     /// The bytes that were sent from one member to another.
     pub bytes_between_members: u64,
+    /// Those of them that are [upkeep], if the cluster [counts](Cluster::counts_upkeep) it.
+    pub bytes_of_upkeep: u64,
     /// The bytes that were sent by clients whose key the members accept.
     pub bytes_from_clients: u64,
     /// The number of QUIC's packets that were sent.
@@ -115,6 +118,8 @@ pub struct Cluster {
     pub links: Links,
     pub recordings: Disk,
     pub statistics: Statistics,
+    /// To count upkeep, each frame is decoded once more. So only runs that need the count ask for it.
+    pub counts_upkeep: bool,
     /// True once all founders have been admitted at the same time.
     pub has_begun: bool,
     /// The size of the largest datagram that reaches the role at each of these places, in bytes.
@@ -184,6 +189,7 @@ impl Cluster {
             links: Links::new(settings.network, random.fork()),
             recordings,
             statistics: Statistics::default(),
+            counts_upkeep: false,
             has_begun: false,
             narrow: Default::default(),
             topology,
@@ -314,6 +320,9 @@ impl Cluster {
     fn carry(&mut self, from: Place, endpoint: &Endpoint, local: Duration, all: Vec<Sent>) {
         for sent in all {
             let at = self.now + sent.at.saturating_sub(local);
+            if self.counts_upkeep && self.is_between_members(from, sent.to) {
+                self.statistics.bytes_of_upkeep += upkeep::bytes_in(&sent) as u64;
+            }
             match sent.by {
                 Carriage::Plain => self.transmit(from, sent.to, sent.bytes, at),
                 Carriage::Memory => {
@@ -330,15 +339,10 @@ impl Cluster {
     /// Puts a datagram on its link.
     fn transmit(&mut self, from: Place, to: Place, mut bytes: Vec<u8>, sent_at: Time) {
         let link = (self.machine_at(from), self.machine_at(to));
-        match link {
-            (CLIENTS, _) if self.accepts_client(from) => {
-                self.statistics.bytes_from_clients += bytes.len() as u64;
-            }
-            (CLIENTS, _) => {}
-            (sender, receiver) if receiver != CLIENTS && receiver != sender => {
-                self.statistics.bytes_between_members += bytes.len() as u64;
-            }
-            _ => {}
+        if self.is_between_members(from, to) {
+            self.statistics.bytes_between_members += bytes.len() as u64;
+        } else if !self.is_role(from) && self.accepts_client(from) {
+            self.statistics.bytes_from_clients += bytes.len() as u64;
         }
         let leaves_at = self.links.enqueue(link, bytes.len(), sent_at);
         let is_handshake = is_packet(&bytes) && has_long_header(&bytes);
@@ -363,6 +367,10 @@ impl Cluster {
             let datagram = Datagram::new(self.address_of(from), copy);
             self.agenda.add(leaves_at + delay, Due::Arrival(to, datagram));
         }
+    }
+
+    fn is_between_members(&self, from: Place, to: Place) -> bool {
+        self.is_role(from) && self.is_role(to) && self.member_at(from) != self.member_at(to)
     }
 
     fn address_of(&self, place: Place) -> SocketAddr {
