@@ -162,7 +162,7 @@ fn the_covered_share_of_an_exhausted_system_is_known() {
     }
 }
 
-/// The gate runs these seeds, and `.ci/faults` too.
+/// The gate runs these seeds.
 #[test]
 fn the_first_seeds_have_every_condition_several_times() {
     let mut runs = std::collections::BTreeMap::<_, u32>::new();

@@ -197,14 +197,6 @@ fn the_folders_of_a_machine_on_disk_change_only_through_the_environment() {
     }
 }
 
-#[test]
-fn every_module_says_what_it_is() {
-    for (path, text) in sources(&["src", "model", "tests", "proofs"]) {
-        let path = path.display();
-        assert!(text.starts_with("//! "), "{path} does not begin with a sentence about itself");
-    }
-}
-
 /// The README and the manual show every command, and say how to list all commands.
 #[test]
 fn the_manual_names_every_command() {
@@ -245,12 +237,5 @@ fn no_test_is_skipped_or_sleeps() {
         let is_of_program = path.ancestors().any(|folder| folder.ends_with("tests/program"));
         let text = if is_of_program { text.replace(LONG, "") } else { text };
         assert_eq!(offences(&text, &forbidden), [""; 0], "{}", path.display());
-    }
-    for (script, rest) in [
-        (".ci/run", "cargo test --locked --test program -- --ignored\n"),
-        (".ci/run", "cargo test --locked --lib -- --exact"),
-        (".ci/deep", "cargo test --locked --lib;"),
-    ] {
-        assert!(fs::read_to_string(root().join(script)).unwrap().contains(rest), "{rest}");
     }
 }

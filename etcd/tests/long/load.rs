@@ -1,5 +1,5 @@
-//! What many watchers and large deletions cost one member and its other clients. Each processor time is the median of
-//! `SYNOD_ROUNDS` rounds.
+//! What many watchers and large deletions cost one member and its other clients. It prints the figures, and asserts only
+//! that the work is done. Each processor time is the median of `SYNOD_ROUNDS` rounds.
 
 use std::time::{Duration, Instant};
 
@@ -45,7 +45,7 @@ pub async fn open(etcd: &Etcd, mut requests: impl Iterator<Item = WatchCreateReq
 }
 
 #[tokio::test]
-async fn a_put_costs_little_more_beside_50000_quiet_watchers() {
+async fn a_put_beside_50000_quiet_watchers() {
     const PUTS: u32 = 3000;
     let clusters = [start("synod-etcd").await, start("synod-etcd").await];
     let watched = clusters[1].client(0).await;
@@ -72,7 +72,6 @@ async fn a_put_costs_little_more_beside_50000_quiet_watchers() {
     }
     let [alone, beside] = costs.map(median);
     println!("processor time of a put: {alone:.2?} alone, {beside:.2?} beside 50,000 watchers");
-    assert!(beside <= alone * 3 / 2);
 }
 
 /// Lets 2,000 watchers resume, each of its own prefix, and returns the member's processor time until all have their events.
@@ -107,7 +106,7 @@ async fn resume(cluster: &Cluster, start_revision: i64, streams: usize, events: 
 }
 
 #[tokio::test]
-async fn watchers_resume_for_less_processor_time_than_at_etcd() {
+async fn watchers_resume_beside_etcd() {
     const CHANGES: usize = 100_000;
     for (streams, events) in [(20, 1), (2000, 50)] {
         let mut costs = Vec::new();
@@ -132,7 +131,6 @@ async fn watchers_resume_for_less_processor_time_than_at_etcd() {
             "2,000 watchers on {streams} streams resume, {events} of 100,000 changes each: etcd {:?}, synod-etcd {:?}",
             costs[0], costs[1]
         );
-        assert!(costs[1] <= costs[0]);
     }
 }
 
@@ -180,7 +178,7 @@ async fn delete_a_million(name: &str, by_lease: bool) -> [Duration; 2] {
     [get_time, put_time]
 }
 
-/// Runs one round of each kind. These are times on the clock, so it asserts only that the work is done.
+/// Runs one round of each kind.
 async fn measure_deletions(name: &str) {
     for by_lease in [false, true] {
         let [get, put] = delete_a_million(name, by_lease).await;

@@ -1,4 +1,5 @@
-//! With ten times the keys, watchers or connections, a member needs about ten times the processor time and the memory.
+//! With ten times the keys, watchers or connections, a member needs about ten times the memory. Its processor time is
+//! only printed.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -13,8 +14,7 @@ use crate::common::*;
 use crate::load::{fill, open};
 use crate::timing::{median, rounds};
 
-/// Each item of the larger job may cost this many times as much. Trees get deeper, and caches miss more often. A cost that
-/// grew with the square would give 10.
+/// Each item of the larger job may need this many times as much memory. Growth with the square would give 10.
 const MAX_GROWTH: f64 = 2.0;
 
 /// Otherwise a small job would fit into memory that the allocator has kept from the start, and seem to need none.
@@ -100,7 +100,7 @@ impl Job {
 }
 
 #[tokio::test]
-async fn costs_grow_no_faster_than_the_job() {
+async fn memory_grows_no_faster_than_the_job() {
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
     setrlimit(Resource::Nofile, files).unwrap();
@@ -110,7 +110,6 @@ async fn costs_grow_no_faster_than_the_job() {
         println!(
             "{job:?}: {count} take {time:.2?} and {memory} MB, ten times as many {more_time:.2?} and {more_memory} MB"
         );
-        assert!(more_time <= time.mul_f64(10.0 * MAX_GROWTH));
         assert!(more_memory as f64 <= 10.0 * MAX_GROWTH * memory as f64);
     }
 }

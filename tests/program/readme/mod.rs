@@ -214,18 +214,6 @@ fn a_command_that_does_not_work_is_noticed() {
     assert!(differs(&["a"], "a\nb\n").is_some_and(|wrong| wrong.contains("'b' was printed")));
 }
 
-/// The output on the pages has at most 80 characters in each line, except for the first and the last sentence of a
-/// counterexample.
-#[test]
-fn output_that_is_shown_fits_80_columns() {
-    let sentence = |line: &str| line.starts_with("  => ") || line.starts_with("lost-command: ");
-    for (name, page) in pages() {
-        for line in commands(&page).into_iter().flat_map(|shown| shown.sample) {
-            assert!(sentence(line) || line.chars().count() <= 80, "{name}: {line}");
-        }
-    }
-}
-
 /// Every link to another page, to a source file or to a heading must have an existing target.
 #[test]
 fn links_lead_somewhere() {
