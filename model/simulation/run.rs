@@ -102,8 +102,11 @@ impl World {
             }
             Event::Note(words) => self.tracer.event(now, || words),
         }
-        let down = self.cluster.roles().filter(|role| role.running.is_none());
-        self.tracer.ends(now, down.map(|role| role.party));
+        // A member that has joined may have another place than the file gives it.
+        let runs =
+            |party| self.cluster.roles().any(|it| it.me().is_some_and(|me| me.party() == party));
+        let parties = self.cluster.roles().map(|role| role.party);
+        self.tracer.ends(now, parties.filter(|party| !runs(*party)));
         Ok(())
     }
 
