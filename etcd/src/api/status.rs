@@ -102,6 +102,8 @@ errors! {
     NOT_UPGRADED = PRECONDITION "synod-etcd: users need 0.1.4 at all members: upgrade the others first";
     PLANS_NOT_UPGRADED = UNAVAILABLE "synod-etcd: this call needs 0.1.4 at all members: upgrade the others first";
     TOO_MANY_PLANS = EXHAUSTED "synod-etcd: 64 members are added or updated, and have not started: start or remove some";
+    NO_PEERS = PRECONDITION "synod-etcd: no member could join, because this cluster was founded without peer URLs: use `synod-etcd member add`, or get a cluster with peer URLs by `etcdctl snapshot save` and `etcdutl snapshot restore`";
+    OTHER_SCHEME = INVALID "synod-etcd: no member could join at this URL: give it the scheme of the others, since all peer URLs must have http, or all https";
     CANNOT_MOVE = PRECONDITION "synod-etcd: a cluster of two voters would stop while one moves: add a third first";
     NAME_TOO_LONG = INVALID "synod-etcd: the name of a user or a role may have at most 512 bytes";
     TOO_MANY_USERS = EXHAUSTED "synod-etcd: a user or a role may take at most 1 MiB, and all together 16 MiB";

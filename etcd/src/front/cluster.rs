@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 use synod::{Change, ClusterConfig, StateMachine};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::{Front, REQUEST_TIMEOUT};
 use crate::api::*;
@@ -12,10 +12,8 @@ use crate::store::keys::Keys;
 use crate::store::span::Span;
 use crate::store::{Caller, Command, Published, id_of};
 
-/// If no quorum confirms a read for this long, clients that require a leader are told that there is none.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
-/// The pause between two such reads.
-const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause before a member tries again to publish its URLs.
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Returns the id that clients see. It stays the same when the member gets another disk or address.
 pub fn member_id(config: &ClusterConfig, name: &str) -> u64 {
@@ -65,37 +63,7 @@ impl Front {
         // The read fails at a member that waits to be added. It could propose, but must not invite clients yet.
         while self.current().await.is_err() || self.propose(&caller, command.clone()).await.is_err()
         {
-            sleep(PROBE_INTERVAL).await;
-        }
-    }
-
-    /// Keeps `has_quorum` up to date, by one linearizable read after the other.
-    pub(super) async fn probe_quorum(&self) {
-        loop {
-            let read = timeout(QUORUM_TIMEOUT, self.reader.current()).await;
-            let has_timed_out = read.is_err();
-            let has_quorum = read.is_ok_and(|view| view.is_ok());
-            if *self.has_quorum.borrow() != has_quorum {
-                self.has_quorum.send_replace(has_quorum);
-            }
-            if !has_timed_out {
-                sleep(PROBE_INTERVAL).await;
-            }
-        }
-    }
-
-    /// Returns the reason why this member cannot serve, in etcd's words, or `None` if it can.
-    pub async fn health(&self, is_serializable: bool, counts_alarms: bool) -> Option<&'static str> {
-        if !is_serializable && !*self.has_quorum.borrow() {
-            return Some("RAFT NO LEADER");
-        }
-        let view = if is_serializable { self.local().await } else { self.current().await };
-        match view {
-            Ok(view) if view.meta.import != 0 => Some("IMPORT NOT FINISHED"),
-            Ok(view) if counts_alarms && !view.meta.alarms.is_empty() => Some("ALARM NOSPACE"),
-            Ok(_) => None,
-            Err(why) if why == CORRUPT => Some("ALARM CORRUPT"),
-            Err(_) => Some("RAFT NO LEADER"),
+            sleep(PUBLISH_INTERVAL).await;
         }
     }
 
@@ -135,6 +103,8 @@ impl Front {
                 self.propose(caller, Command { alarm: Some(request), ..default() }).await?;
             return Ok(AlarmResponse { header, alarms: reply.alarms });
         }
+        // `etcdctl endpoint health` lists the alarms, which at etcd is a write.
+        self.check_health().await?;
         let view = self.current().await?;
         let mut alarms = view.meta.alarms.clone();
         if request.alarm != NO_ALARM {

@@ -92,8 +92,11 @@ impl Front {
         request: MemberAddRequest,
     ) -> Result<MemberAddResponse> {
         let view = self.current_for_root(caller).await?;
+        let peers = self.peers.as_ref().ok_or(NO_PEERS)?;
         let urls = self.unused_urls(&view, &request.peer_urls, None)?;
         drop(view);
+        let is_tls = peers.own_urls().first().is_some_and(|url| url.starts_with("https://"));
+        require(urls[0].is_tls == is_tls, OTHER_SCHEME)?;
         // The member's name is not known yet, and its id must be new even if that name is not.
         let random =
             ring::rand::generate(&ring::rand::SystemRandom::new()).map_err(|_| PANICKED)?;
@@ -200,12 +203,8 @@ impl Front {
     fn unused_urls(&self, store: &Store, texts: &[String], owner: Option<u64>) -> Result<Vec<Url>> {
         let members = self.members_in(store)?;
         let others = members.iter().filter(|listed| Some(listed.member.id) != owner);
-        let mut taken: Vec<&String> = others.flat_map(|listed| &listed.member.peer_urls).collect();
-        // Under `node`, the list has URLs with `udp://`, which would be refused for their scheme.
-        require(!texts.iter().any(|text| taken.contains(&text)), PEER_URL_EXISTS)?;
+        let taken: Vec<&String> = others.flat_map(|listed| &listed.member.peer_urls).collect();
         let urls = parse_urls(texts)?;
-        // A member that is added there never takes the UDP port of its URL. One that moves does.
-        taken.retain(|url| owner.is_some() || !url.starts_with("udp://"));
         let is_taken = |url: &Url| taken.iter().any(|taken| address_in(taken) == url.address());
         require(!urls.iter().any(is_taken), PEER_URL_EXISTS)?;
         Ok(urls)

@@ -12,6 +12,7 @@ mod compactor;
 pub mod deadline;
 mod election;
 mod findings;
+mod health;
 mod hub;
 mod kv;
 mod lease;
@@ -96,8 +97,11 @@ pub struct Front {
     last_write: AtomicU64,
     /// False until the member has caught up after its start. Until then, even a stale read could go back in time.
     is_ready: latest::Sender<bool>,
-    /// False while a quorum does not confirm reads. etcd would say that it has no leader.
+    /// False while a write at this member would not reach a primary with a quorum. etcd would say that it has no leader.
     pub has_quorum: latest::Sender<bool>,
+    health: health::Health,
+    /// The number of this member's roles: a leader, and most often an acceptor.
+    roles: usize,
     /// The last news of the members and the primary.
     membership: latest::Sender<Option<synod::Event>>,
     /// Counts the calls of `Lock` or `Campaign` that wait or are being withdrawn: each holds a receiver.
@@ -139,6 +143,8 @@ impl Front {
             last_write: AtomicU64::new(0),
             is_ready: latest::Sender::new(false),
             has_quorum: latest::Sender::new(true),
+            health: health::Health::default(),
+            roles: member.roles().len(),
             membership: latest::Sender::new(None),
             candidates: latest::Sender::new(()),
             used_tokens: login::UsedTokens::default(),
@@ -152,6 +158,7 @@ impl Front {
         let once_ready = async {
             self.publish(urls).await;
             self.is_ready.send_replace(true);
+            self.wait_until_joined().await;
             tracing::info!("ready for clients");
             crate::systemd::notify_ready();
             self.compact_automatically(retention).await;
@@ -251,7 +258,11 @@ impl Front {
                 .map_err(|_| NO_LEADER)?
                 .map_err(|_| STOPPED)?;
         }
-        wait_for_view(self.reader.after(Instance(self.last_write.load(Relaxed)))).await
+        wait_for_view(self.reader.after(self.last_write())).await
+    }
+
+    fn last_write(&self) -> Instance {
+        Instance(self.last_write.load(Relaxed))
     }
 
     /// Returns a view for a linearizable read. It has each write that any member has answered.

@@ -28,9 +28,11 @@ messages! {
 enum Check {
     /// The process answers. It has the name of etcd's check, which reads.
     Alive,
+    /// A write would be done too, as at etcd, where both take the same way.
     LinearizableRead,
     DataCorruption,
     SerializableRead,
+    /// The member votes.
     NonLearner,
 }
 
@@ -52,16 +54,15 @@ impl Check {
                 front.health(true, false).await.filter(|reason| *reason == "ALARM CORRUPT")
             }
             Check::SerializableRead => front.health(true, false).await,
-            Check::NonLearner => front.is_learner().then_some("MEMBER IS A LEARNER"),
+            Check::NonLearner => (!front.votes()).then_some("MEMBER IS A LEARNER"),
         }
     }
 }
 
 /// The checks of `/readyz`. At a member that has never had a quorum, the first fails at once, and the second after
 /// seconds. The third would wait as long, and then pass.
-///
-/// etcd 3.6 also has `non_learner` among them, but a learner of synod-etcd serves all calls.
-const READY: [Check; 3] = [Check::LinearizableRead, Check::SerializableRead, Check::DataCorruption];
+const READY: [Check; 4] =
+    [Check::LinearizableRead, Check::SerializableRead, Check::DataCorruption, Check::NonLearner];
 
 /// Returns the checks of a path, or `None` if it is no probe.
 fn checks_of(path: &str, is_excluded: impl Fn(&Check) -> bool) -> Option<Vec<Check>> {
@@ -70,8 +71,7 @@ fn checks_of(path: &str, is_excluded: impl Fn(&Check) -> bool) -> Option<Vec<Che
         "/readyz" => Some(READY.into_iter().filter(|check| !is_excluded(check)).collect()),
         _ => {
             let name = path.strip_prefix("/readyz/")?;
-            let mut all = READY.into_iter().chain([Check::NonLearner]);
-            Some(vec![all.find(|check| check.name() == name)?])
+            Some(vec![READY.into_iter().find(|check| check.name() == name)?])
         }
     }
 }

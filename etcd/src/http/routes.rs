@@ -153,7 +153,7 @@ struct Call {
     route: Route,
     caller: Caller,
     timeout: Option<Duration>,
-    /// True if the client wants an error in place of waiting while the member has no quorum.
+    /// True if the client gets an error in place of waiting while the member has no quorum.
     needs_leader: bool,
 }
 
@@ -209,8 +209,10 @@ pub async fn answer(
     let Some(permit) = server.admit(&connection, route.may_last()) else {
         return refuse(counted, format, &TOO_MANY_REQUESTS);
     };
-    let needs_leader =
-        header("hasleader") == b"true" || header("grpc-metadata-hasleader") == b"true";
+    // The holder of a lease must renew it at another member, before it ends.
+    let needs_leader = route == Route::Lease(Lease::LeaseKeepAlive)
+        || header("hasleader") == b"true"
+        || header("grpc-metadata-hasleader") == b"true";
     let token = if header("token").is_empty() { header("authorization") } else { header("token") };
     let caller = front.caller(token, &connection.certified_user);
     let mut decoder = Decoder::new(format, front.limits.max_request_bytes as usize + GRPC_OVERHEAD);

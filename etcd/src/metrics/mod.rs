@@ -138,6 +138,13 @@ impl Metrics {
         samples.iter().any(|sample| sample.name() == "synod_peer_up" && sample.value() == 0.0)
     }
 
+    /// Returns how many of this member's roles take part in the cluster.
+    pub fn admitted_roles(&self) -> usize {
+        let samples = self.member.read();
+        let of_roles = samples.iter().filter(|sample| sample.name() == "synod_takes_part");
+        of_roles.filter(|sample| sample.value() == 1.0).count()
+    }
+
     pub fn render(&self, standing: &Standing<'_>) -> String {
         let mut page = Page::default();
         self.write_server(&mut page, standing);

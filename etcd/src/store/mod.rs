@@ -56,6 +56,8 @@ pub const MAX_REVISION: i64 = i64::MAX / 2;
 const MAX_MEMBERS: usize = 256;
 /// The first byte of a [`Command`] that has a quota: protobuf's key for the integer in field 1.
 const QUOTA_KEY: u8 = 1 << 3;
+/// The empty [`Command`], with which a member finds out whether it reaches the primary. It needs no entry in the log.
+pub const PROBE: &[u8] = &[];
 
 #[derive(Clone, Debug, Default)]
 pub struct Store {
@@ -406,6 +408,10 @@ impl StateMachine for Store {
         reply.revision = self.keys.revision;
         reply.term = self.meta.term;
         reply.encode(out).expect("a vector grows");
+    }
+
+    fn query(&self, command: &[u8], _reply: &mut Vec<u8>) -> bool {
+        command == PROBE
     }
 
     fn reads_time() -> bool {

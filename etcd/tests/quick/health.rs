@@ -105,3 +105,15 @@ fn the_digest_tells_stores_apart_and_outlasts_a_snapshot() {
     assert!(digest.is_some() && digest != with("b").digest());
     assert_eq!(Store::assemble(with("a").pieces()).unwrap().digest(), digest);
 }
+
+#[tokio::test]
+async fn probes_write_nothing_into_the_log() {
+    let cluster = start().await;
+    let etcd = cluster.client(0).await;
+    let is_idle = async || {
+        let before = etcd.status().await.unwrap().raft_index;
+        assert_eq!(http_text(&cluster.url(0), "GET /health", "").await.0, 200);
+        (etcd.status().await.unwrap().raft_index == before).then_some(())
+    };
+    eventually("a probe leaves the log as it was", is_idle).await;
+}

@@ -71,6 +71,11 @@ async fn a_cluster_of_one_grows_and_shrinks_in_etcds_order() {
     let add = |n, is_learner| MemberAddRequest { peer_urls: vec![cluster.peer_url(n)], is_learner };
     let (second, third) = (add(1, true), add(2, false));
     assert_eq!(etcd.add_member(add(0, false)).await, Err(PEER_URL_EXISTS));
+    let peer_urls = vec![cluster.peer_url(1).replace("http", "https")];
+    assert_eq!(
+        etcd.add_member(MemberAddRequest { peer_urls, ..default() }).await,
+        Err(OTHER_SCHEME)
+    );
     let learner =
         MemberId { id: etcd.add_member(second.clone()).await.unwrap().member.unwrap().id };
     assert_eq!(etcd.add_member(second.clone()).await, Err(PEER_URL_EXISTS));
@@ -85,8 +90,15 @@ async fn a_cluster_of_one_grows_and_shrinks_in_etcds_order() {
     cluster.run_among(1, &[0, 1], &[EXISTING]);
     let status = cluster.client(1).await.status().await.unwrap();
     assert_eq!((status.is_learner, status.header.unwrap().member_id), (true, learner.id));
-    for (n, status) in [(0, 200), (1, 503)] {
-        assert_eq!(http_text(&cluster.url(n), "GET /readyz/non_learner", "").await.0, status);
+    cluster.log_with(1, "ready for clients").await;
+    for (n, path, status) in [
+        (0, "readyz", 200),
+        (1, "readyz", 503),
+        (1, "readyz?exclude=non_learner", 200),
+        (1, "health", 200),
+    ] {
+        let answer = http_text(&cluster.url(n), &format!("GET /{path}"), "").await;
+        assert_eq!(answer.0, status, "{path}");
     }
     eventually("a promotion", async || etcd.promote_member(learner.clone()).await.ok()).await;
     assert_eq!(etcd.promote_member(learner.clone()).await, Err(NOT_LEARNER));
@@ -152,6 +164,25 @@ async fn two_join_at_once_and_a_removed_one_does_not_return_with_its_old_data() 
     eventually("three voters again", are_all_voters).await;
     let status = cluster.client(2).await.status().await.unwrap();
     assert_ne!(status.header.unwrap().member_id, old.id);
+}
+
+#[tokio::test]
+async fn another_member_may_fail_as_soon_as_a_new_voter_passes_a_probe() {
+    for path in ["GET /readyz", "GET /health"] {
+        let mut cluster = Cluster::empty(3, &[]).for_peers();
+        for n in 0..2 {
+            cluster.run_among(n, &[0, 1], &[]);
+        }
+        let etcd = cluster.client(0).await;
+        let add = MemberAddRequest { peer_urls: vec![cluster.peer_url(2)], is_learner: false };
+        etcd.add_member(add).await.unwrap();
+        cluster.run(2, &[EXISTING]);
+        cluster.log_with(2, "serves etcd's API").await;
+        let passes = async || (http_text(&cluster.url(2), path, "").await.0 == 200).then_some(());
+        eventually(path, passes).await;
+        cluster.kill(1);
+        eventually("two of three serve", async || etcd.put(put("a", "1")).await.ok()).await;
+    }
 }
 
 /// etcd has had trouble with this: 3505, 6103 and 16798.

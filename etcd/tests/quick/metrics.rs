@@ -133,8 +133,7 @@ async fn metrics_and_probes_follow_the_disk_the_peers_and_the_quorum() {
     let own =
         format!("synod_has_quorum{{cluster=\"c\",member=\"n{}\",role=\"leader\"}}", other + 1);
     assert_eq!(page.get(&own), 1.0);
-    let checks =
-        json!({"linearizable_read": "ok", "data_corruption": "ok", "serializable_read": "ok"});
+    let checks = json!({"linearizable_read": "ok", "data_corruption": "ok", "serializable_read": "ok", "non_learner": "ok"});
     let verbose = json!({"health": "true", "reason": "", "checks": checks});
     assert_eq!(http(&url, "GET /readyz?verbose", "").await, (200, verbose));
 

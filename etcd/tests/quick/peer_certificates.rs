@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use synod::Certificates;
 use synod_etcd::api::*;
+use synod_etcd::client::Client;
 use synod_etcd::peers::ask::{self, Failure};
 use synod_etcd::settings::{Mode, Settings};
 use synod_etcd::tls::files::Kind;
@@ -18,6 +19,7 @@ use crate::common::certificates::Holder;
 use crate::common::cluster::*;
 use crate::common::users::CHEAP_PASSWORDS;
 use crate::common::*;
+use crate::services::http_text;
 
 /// Writes the files of a peer, and returns its options.
 fn save(folder: &TempDir, name: &str, holder: &Holder, trusted: &[&Holder]) -> Vec<String> {
@@ -145,4 +147,36 @@ async fn a_running_member_takes_a_new_authority_and_shows_its_new_certificate() 
 
     save(&cluster.folder, "first", &new.issue("first"), &[&new]);
     assert_eq!(cluster.client(1).await.range(get("a")).await.unwrap().count, 1);
+}
+
+/// The others refuse the connections that the follower opens. Theirs carry its reads, but not its writes.
+#[tokio::test]
+async fn a_follower_that_can_read_but_not_write_says_that_it_has_no_leader() {
+    let mut cluster = Cluster::empty(3, &[]).for_peers().with_https_for_peers();
+    let (root, stranger) = (Holder::root("root"), Holder::root("stranger"));
+    let usual = save(&cluster.folder, "usual", &root.issue("usual"), &[&root]);
+    for n in 0..3 {
+        cluster.run(n, &words(&usual));
+    }
+    let lease = LeaseId { id: cluster.client(2).await.lease(3600).await };
+    cluster.kill(2);
+    cluster.primary().await;
+
+    let mut options = save(&cluster.folder, "cut", &root.issue("cut"), &[&root, &stranger]);
+    let as_client = save(&cluster.folder, "client", &stranger.issue("client"), &[]);
+    options.extend(as_client[..2].iter().map(|option| option.replace("--peer-", "--peer-client-")));
+    cluster.run(2, &words(&options));
+    let connect = async || Client::connect(&cluster.url(2), None).await.ok();
+    let etcd = Etcd(eventually("the follower listens", connect).await);
+    eventually("the follower reads", async || etcd.range(get("a")).await.ok()).await;
+
+    assert_eq!(http_text(&cluster.url(2), "GET /health", "").await.0, 503);
+    assert_eq!(etcd.alarm(default()).await, Err(NO_LEADER));
+    let has_no_leader = async || {
+        let (_, page) = http_text(&cluster.url(2), "GET /metrics", "").await;
+        page.contains("\netcd_server_has_leader 0\n").then_some(())
+    };
+    eventually("no leader", has_no_leader).await;
+    assert_eq!(etcd.renew(lease).await, Err(NO_LEADER));
+    assert_eq!(etcd.range(get("a")).await.unwrap().count, 0);
 }

@@ -60,10 +60,9 @@ async fn json_has_the_forms_of_etcds_gateway() {
     );
     let (status, body) = ask("POST /v3/maintenance/downgrade", "{}").await;
     assert!(status == 501 && body["code"] == 12, "{body}");
-    let added = ask("POST /v3/cluster/member/add", r#"{"peerURLs": ["http://a:1"]}"#).await.1;
-    let removal = json!({"ID": added["member"]["ID"]}).to_string();
-    let left = ask("POST /v3/cluster/member/remove", &removal).await.1;
-    assert_eq!([added, left].map(|body| body["members"].as_array().unwrap().len()), [2, 1]);
+    let (status, body) =
+        ask("POST /v3/cluster/member/add", r#"{"peerURLs": ["http://a:1"]}"#).await;
+    assert_eq!((status, &body["message"]), (400, &json!(NO_PEERS.message)));
 }
 
 #[tokio::test]
@@ -254,8 +253,12 @@ async fn a_member_without_a_quorum_says_so_and_serves_what_it_has() {
     strict.0.metadata.insert("hasleader", "true".parse().unwrap());
     etcd.put(put("a", "b")).await.unwrap();
     let mut stream = strict.watch(all_from(0)).await.unwrap();
+    let mut renewals =
+        etcd.0.open(KEEP_ALIVE, &LeaseId { id: etcd.lease(60).await }).await.unwrap();
+    renewals.next::<LeaseResponse>().await.unwrap();
     (0..3).filter(|n| *n != primary).for_each(|n| cluster.kill(n));
     assert_eq!(stream.next::<WatchResponse>().await, Err(status::NO_LEADER));
+    assert_eq!(renewals.next::<LeaseResponse>().await, Err(status::NO_LEADER));
     assert_eq!(strict.range(get("a")).await, Err(status::NO_LEADER));
     assert_eq!(http(&cluster.url(primary), "GET /health", "").await.0, 503);
     assert_eq!(etcd.range(RangeRequest { serializable: true, ..get("a") }).await.unwrap().count, 1);
