@@ -132,10 +132,10 @@ impl Readers {
         });
         for (delivery, least) in delivered {
             match delivery {
-                Ok((_, end, _)) if end < least => {
+                Ok((_, end, ..)) if end < least => {
                     fail!("a reader sees the log below {end}, and must see it below {least}")
                 }
-                Ok((view, until, _)) => {
+                Ok((view, until, ..)) => {
                     let is_new = self.last_ends.insert(turn.place, until) != Some(until);
                     if is_new && let Some(snapshot) = snapshot_of(&view) {
                         ledger.claim_view(until, &snapshot);
