@@ -25,7 +25,8 @@ const LAST_REPLIES: Duration = Duration::from_secs(1);
 /// lists the commands.
 #[derive(Debug, Parser)]
 #[command(after_help = "Examples:
-  synod gateway --redis 6379 --config local/cluster.toml
+  synod gateway --redis 6379 --config local/cluster.toml --password-file password
+  synod gateway --redis 6379 --config local/cluster.toml --no-password
   redis-cli set lock me NX EX 30")]
 pub(super) struct Args {
     /// The address to listen at. A port alone is on 127.0.0.1.
@@ -34,7 +35,7 @@ pub(super) struct Args {
     /// Ask clients for the password in the first line of this file.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// Let other machines in without a password.
+    /// Serve whoever can reach the address, with the rights of the key. Either this or --password-file is needed.
     #[arg(long, conflicts_with = "password_file")]
     no_password: bool,
     /// Answer each command within this many seconds. Clients should wait longer, or they may send a command twice.
@@ -56,10 +57,12 @@ pub(super) fn run(args: &Args) -> Exit {
         .map(password)
         .transpose()
         .map_err(fail_by(Verdict::BadUse))?;
-    if password.is_none() && !args.no_password && !address.ip().is_loopback() {
+    if password.is_none() && !args.no_password {
+        let others =
+            if address.ip().is_loopback() { "each user of this machine" } else { "other machines" };
         return Err(fail(
             format_args!(
-                "other machines can reach {address}: say --password-file, or --no-password"
+                "{others} could use the gateway's key at {address}: say --password-file FILE, or --no-password"
             ),
             Verdict::BadUse,
         ));

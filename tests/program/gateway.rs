@@ -83,7 +83,7 @@ fn a_pipeline_is_answered_in_order_and_an_unknown_outcome_leaves_it_open() {
     let (cluster, log) = (Cluster::new("gateway"), Log::new());
     let (members, long) = (cluster.start(&log), "x".repeat(32_700));
     cluster.put("long", &long);
-    let mut gateway = Gateway::start(&cluster, &[]);
+    let mut gateway = Gateway::start(&cluster, &["--no-password"]);
     let page = gateway.converse(
         "SET a 1 XX => $-1
         set a 1 nx ex 1000 => +OK
@@ -118,6 +118,16 @@ fn a_pipeline_is_answered_in_order_and_an_unknown_outcome_leaves_it_open() {
     gateway.converse("DELEX a IFEQ 2 => :1\nDEL a ab long => :2");
     drop(members);
     gateway.converse("SET a 6 => -UNKNOWN outcome...\nPING => +PONG");
+}
+
+#[test]
+fn it_starts_without_a_password_only_if_told_so_even_on_loopback() {
+    let (cluster, log) = (Cluster::new("no-password"), Log::new());
+    let port = free_ports(1).unwrap()[0].to_string();
+    let command = cluster.command(&[&["gateway", "--redis", &port][..], &CONFIG].concat());
+    let _process = Member::spawn("gateway", command, &log);
+    log.wait_for("say --password-file FILE, or --no-password");
+    TcpStream::connect(format!("127.0.0.1:{port}")).unwrap_err();
 }
 
 #[test]
@@ -156,7 +166,7 @@ fn a_client_without_the_password_is_given_little() {
 #[test]
 fn mistakes_get_the_errors_of_redis() {
     let cluster = Cluster::new("mistakes");
-    Gateway::start(&cluster, &[]).converse(
+    Gateway::start(&cluster, &["--no-password"]).converse(
         "ECHO => -ERR wrong number of arguments for 'echo' command
         SELECT => -ERR wrong number of arguments for 'select' command
         AUTH => -ERR wrong number of arguments for 'auth' command
@@ -176,7 +186,7 @@ fn mistakes_get_the_errors_of_redis() {
 #[test]
 fn a_pipeline_is_answered_within_the_timeout_while_the_cluster_is_down() {
     let cluster = Cluster::new("down");
-    let mut gateway = Gateway::start(&cluster, &["--timeout", "0.5"]);
+    let mut gateway = Gateway::start(&cluster, &["--no-password", "--timeout", "0.5"]);
     let start = Instant::now();
     gateway.send(&"SET a 1\r\nGET a\r\n".repeat(10_000));
     for _ in 0..20_000 {
@@ -189,7 +199,7 @@ fn a_pipeline_is_answered_within_the_timeout_while_the_cluster_is_down() {
 fn neither_a_huge_value_nor_many_unread_replies_stop_a_pipeline() {
     let (cluster, log) = (Cluster::new("huge"), Log::new());
     let _members = cluster.start(&log);
-    let mut gateway = Gateway::start(&cluster, &["--timeout", "30"]);
+    let mut gateway = Gateway::start(&cluster, &["--no-password", "--timeout", "30"]);
     let (huge, long) = ("x".repeat(2 << 20), "x".repeat(1 << 19));
     gateway.send(&(encoded(&["SETNX", "a", "1"]) + &encoded(&["SET", "b", &huge])));
     gateway.send(&(encoded(&["ECHO", &long]).repeat(100) + "UNLINK a b\r\n"));
@@ -203,7 +213,7 @@ fn neither_a_huge_value_nor_many_unread_replies_stop_a_pipeline() {
 fn a_key_is_taken_only_if_a_listing_can_go_on_after_it() {
     let (cluster, log) = (Cluster::new("long-key"), Log::new());
     let _members = cluster.start(&log);
-    let mut gateway = Gateway::start(&cluster, &["--timeout", "30"]);
+    let mut gateway = Gateway::start(&cluster, &["--no-password", "--timeout", "30"]);
     let (longest, longer) = ("a".repeat(32_746), "a".repeat(32_757));
     for (key, reply) in [(&*longer, "-ERR too long"), (&longest, "+OK"), ("a~", "+OK")] {
         gateway.send(&encoded(&["SET", key, ""]));
@@ -221,7 +231,7 @@ fn a_full_store_refuses_a_set_but_not_its_neighbours() {
     let (cluster, log) = (Cluster::new("neighbours"), Log::new());
     cluster.edit(|file| file.replace("# store = 1000000000", "store = 65536"));
     let _members = cluster.start(&log);
-    let mut gateway = Gateway::start(&cluster, &["--timeout", "30"]);
+    let mut gateway = Gateway::start(&cluster, &["--no-password", "--timeout", "30"]);
     gateway.converse("SET small 1 => +OK");
     ["a", "b", "c"].iter().for_each(|key| cluster.put(key, &"x".repeat(30_000)));
     gateway.converse(
@@ -276,7 +286,7 @@ fn strangers_give_way_however_few_files_may_be_open() {
 #[test]
 fn a_gateway_that_is_stopped_answers_what_it_has_taken() {
     let cluster = Cluster::new("stopped-gateway");
-    let mut gateway = Gateway::start(&cluster, &["--timeout", "1"]);
+    let mut gateway = Gateway::start(&cluster, &["--no-password", "--timeout", "1"]);
     gateway.converse("PING => +PONG");
     gateway.send("SET a 1\r\nGET a\r\n");
     gateway.process.signal("TERM");
