@@ -31,6 +31,8 @@ const KEY_OVERHEAD: usize = 256;
 ///
 /// Keys keep their revisions and versions. The history is not copied, as after a compaction. Leases that have keys keep
 /// their ids, and begin anew. Stop etcd's clients first: the import fails if one of them writes meanwhile.
+///
+/// An etcd with users enabled is refused, because their passwords cannot be copied. Take its snapshot for `init --from`.
 #[derive(clap::Args)]
 pub struct Options {
     /// The URL of a member of etcd
@@ -51,8 +53,8 @@ pub struct Options {
     /// The private key of this certificate
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
-    /// A user of etcd that may read all keys, as NAME:PASSWORD, or as NAME with the password in ETCDCTL_PASSWORD
-    #[arg(long, value_name = "USER")]
+    /// Has no effect. Whoever gives it must learn what to do with a store that has users
+    #[arg(long, value_name = "USER", hide = true)]
     user: Option<String>,
     /// Finish even if clients write to etcd meanwhile, as in a rehearsal. Their writes are not copied
     #[arg(long)]
@@ -95,11 +97,28 @@ impl Importer {
                 Err("etcd has compacted what was being copied: stop its clients, and import again"
                     .into())
             }
-            Ok(Err(why)) if why == USER_EMPTY => Err("etcd demands a user: add --user".into()),
             Ok(response) => {
                 Ok(response.map_err(|why| format!("etcd does not give its keys: {why}"))?)
             }
             Err(_) => Err("etcd does not answer".into()),
+        }
+    }
+
+    /// Fails if etcd's users are enabled. Its API does not give their passwords, so the copy would serve everybody.
+    async fn check_for_users(&self) -> Result<(), Error> {
+        // Unlike `AuthStatus`, this call needs no rights, and each version of etcd has it.
+        let nobody = AuthenticateRequest::default();
+        let login =
+            self.source.call::<AuthenticateResponse>("etcdserverpb.Auth/Authenticate", &nobody);
+        match timeout(REQUEST_TIMEOUT, login).await.map_err(|_| "etcd does not answer")? {
+            Err(why) if why == AUTH_NOT_ENABLED => Ok(()),
+            Err(why) if why != AUTH_FAILED => {
+                Err(format!("etcd does not say whether it has users: {why}").into())
+            }
+            _ => Err("etcd has users enabled, which an import cannot copy, so everybody could read its keys here. A \
+                      snapshot keeps users: run `etcdctl snapshot save store.db` as root, and then \
+                      `synod-etcd init FOLDER --from store.db`"
+                .into()),
         }
     }
 
@@ -208,6 +227,7 @@ impl Importer {
 
     /// Copies etcd's keys as of one revision, page by page.
     async fn run(&self) -> Result<Summary, Error> {
+        self.check_for_users().await?;
         let all = Bytes::from_static(&[0]);
         let mut request = RangeRequest { key: all.clone(), range_end: all, limit: 16, ..default() };
         let mut page: RangeResponse = self.ask("etcdserverpb.KV/Range", &request).await?;
@@ -234,6 +254,8 @@ impl Importer {
             let lacking = newest - request.revision;
             eprintln!("warning: the copy lacks the last {lacking} revisions of etcd");
         }
+        // With a certificate of root, no call would have failed if users were enabled meanwhile.
+        self.check_for_users().await?;
         // The store goes on one above etcd. At etcd's revision, a watch could ask for its events, which are not copied.
         let ends_at = newest + 1;
         self.add(Import { ends_at, ..default() }).await?;
@@ -255,28 +277,6 @@ fn read_config(path: &Path, key_file: Option<PathBuf>) -> Result<ClusterConfig, 
     Ok(config)
 }
 
-/// Lets all later calls of the client show a token of this user, unless etcd's users are not enabled.
-async fn log_in(source: &mut Client, user: &str) -> Result<(), Error> {
-    let variable = std::env::var("ETCDCTL_PASSWORD").ok();
-    let (name, password) = match user.split_once(':') {
-        Some(both) => both,
-        None => (user, variable.as_deref().ok_or("--user needs a password: set ETCDCTL_PASSWORD")?),
-    };
-    let request = AuthenticateRequest { name: name.into(), password: password.into() };
-    let login = source.call("etcdserverpb.Auth/Authenticate", &request);
-    match timeout(REQUEST_TIMEOUT, login).await.map_err(|_| "etcd does not answer")? {
-        Ok(AuthenticateResponse { token, .. }) => {
-            source.metadata.insert("token", token.try_into()?);
-            eprintln!(
-                "warning: users and roles are not copied: the new cluster serves all clients until you add them"
-            );
-        }
-        Err(why) if why == AUTH_NOT_ENABLED => {}
-        Err(why) => return Err(format!("etcd refuses the user {name:?}: {why}").into()),
-    }
-    Ok(())
-}
-
 /// Runs the command `import`, and returns what it should print.
 pub async fn run(options: Options) -> Result<String, Error> {
     let Options { from, cacert, cert, key, ignore_writes, json, .. } = options;
@@ -289,10 +289,7 @@ pub async fn run(options: Options) -> Result<String, Error> {
     let source = timeout(REQUEST_TIMEOUT, Client::connect(&from, tls))
         .await
         .unwrap_or_else(|why| Err(why.into()));
-    let mut source = source.map_err(|why| format!("cannot connect to {from}: {why}"))?;
-    if let Some(user) = &options.user {
-        log_in(&mut source, user).await?;
-    }
+    let source = source.map_err(|why| format!("cannot connect to {from}: {why}"))?;
     let importer = Importer {
         source,
         target: SharedClient::new(&config)?,

@@ -310,22 +310,17 @@ async fn slow_logins_leave_room_for_other_calls() {
 }
 
 #[tokio::test]
-async fn an_import_logs_in() {
+async fn an_import_of_a_store_with_users_is_refused() {
     let (source, target) =
         tokio::join!(Cluster::start(1, &[CHEAP_PASSWORDS]), Cluster::start(1, &[]));
     source.client(0).await.enable_users().await.put(put("a", "")).await.unwrap();
     let url = source.url(0).to_string();
-    for (user, words) in
-        [(&[][..], "add --user"), (&["--user=root:wrong"], "invalid user ID or password")]
-    {
+    for user in [&[][..], &["--user=root:root"]] {
         let output = target.output(&[&["import", "--from", &url], user].concat());
-        assert!(String::from_utf8_lossy(&output.stderr).contains(words), "{output:?}");
+        assert_eq!(output.status.code(), Some(4));
+        assert!(String::from_utf8_lossy(&output.stderr).contains("snapshot save"), "{output:?}");
     }
-    let said = target.must(&["import", "--from", &url, "--user=root:root"]);
-    assert!(
-        said.contains("Copied keys: 1") && said.contains("users and roles are not copied"),
-        "{said}"
-    );
+    assert_eq!(target.client(0).await.range(get_all()).await.unwrap().count, 0);
 }
 
 #[tokio::test]
