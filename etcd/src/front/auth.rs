@@ -14,24 +14,27 @@ use crate::store::{AuthChange, Caller, Command, User};
 impl Front {
     /// Fails if users are enabled, and the caller is anonymous. This needs no quorum.
     pub async fn check_login(&self, caller: &Caller) -> Result<()> {
-        self.local_for(caller).await?.rights(caller, now()).map(drop)
+        let view = self.local_for(caller).await?;
+        view.rights(caller, now(&view)).map(drop)
     }
 
     /// Fails if users are enabled, and the caller lacks the role root. This needs no quorum.
     pub async fn check_root(&self, caller: &Caller) -> Result<()> {
-        self.local_for(caller).await?.rights(caller, now())?.check_root()
+        let view = self.local_for(caller).await?;
+        view.rights(caller, now(&view))?.check_root()
     }
 
     /// Fails unless the caller may write this key, as far as this member knows.
     pub(super) async fn check_write(&self, caller: &Caller, key: &Bytes) -> Result<()> {
         let span = Span::new(key, &Bytes::new());
-        self.local_for(caller).await?.rights(caller, now())?.check_span(&span, Access::Write)
+        let view = self.local_for(caller).await?;
+        view.rights(caller, now(&view))?.check_span(&span, Access::Write)
     }
 
     /// Returns a view for a linearizable read that only root may make.
     pub(super) async fn current_for_root(&self, caller: &Caller) -> Result<View> {
         let view = self.current().await?;
-        view.rights(caller, now())?.check_root()?;
+        view.rights(caller, now(&view))?.check_root()?;
         Ok(view)
     }
 
@@ -98,14 +101,14 @@ impl Front {
 
     pub async fn user(&self, caller: &Caller, request: NameRequest) -> Result<RolesResponse> {
         let view = self.current().await?;
-        view.rights(caller, now())?.check_root_or(|user| user.name == request.name)?;
+        view.rights(caller, now(&view))?.check_root_or(|user| user.name == request.name)?;
         let roles = view.auth.user(&request.name)?.roles.clone();
         Ok(RolesResponse { header: self.header_of(&view), roles })
     }
 
     pub async fn role(&self, caller: &Caller, request: RoleRequest) -> Result<RoleGetResponse> {
         let view = self.current().await?;
-        view.rights(caller, now())?.check_root_or(|user| user.has_role(&request.role))?;
+        view.rights(caller, now(&view))?.check_root_or(|user| user.has_role(&request.role))?;
         let perm = view.auth.role(&request.role)?.permissions.clone();
         Ok(RoleGetResponse { header: self.header_of(&view), perm })
     }

@@ -30,7 +30,7 @@ impl<'a> Backup<'a> {
         let worker = front.workers.long.enter().await?;
         let has_quorum = *front.has_quorum.borrow();
         let view = if has_quorum { front.current().await? } else { front.local().await? };
-        view.rights(caller, now())?.check_root()?;
+        view.rights(caller, now(&view))?.check_root()?;
         require(view.meta.import == 0, IMPORTING)?;
         let origin = Origin { member_id: front.member_id, index: view.end().0 };
         let messages = worker.run(move || database::save(&view, origin)).await?;

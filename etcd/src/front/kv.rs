@@ -169,7 +169,7 @@ impl Front {
             Delivery::Stream => usize::MAX,
         };
         let caller = caller.clone();
-        let now = now();
+        let now = now(&view);
         let job = move |store: &Store, budget: &mut Budget| {
             store.rights(&caller, now)?.check_txn(&txn)?;
             require(store.meta.import == 0, IMPORTING)?;

@@ -61,7 +61,7 @@ impl Front {
         if request.keys {
             let view = self.local().await?;
             let caller = caller.clone();
-            let now = now();
+            let now = now(&view);
             let job = move |store: &Store, budget: &mut Budget| {
                 // The listing comes first, because only it counts the keys that both pass.
                 let keys = list_keys(store, id, budget)?;
@@ -80,7 +80,7 @@ impl Front {
     ) -> Result<LeaseLeasesResponse> {
         let view = self.current().await?;
         let caller = caller.clone();
-        let now = now();
+        let now = now(&view);
         let job = move |store: &Store, budget: &mut Budget| {
             list_leases(store, store.rights(&caller, now)?, budget)
         };

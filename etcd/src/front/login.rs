@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -35,9 +35,10 @@ impl UsedTokens {
     }
 }
 
-/// Returns the time by which tokens expire, in milliseconds since 1970. The time of an idle store stands still.
-pub(super) fn now() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
+/// Returns the time by which tokens expire, in milliseconds since 1970. It is the cluster's time, by which the store has
+/// set their expiry. This machine's clock may differ from it by any step, and the time of an idle store stands still.
+pub(super) fn now(view: &View) -> u64 {
+    view.time().as_millis() as u64
 }
 
 fn digest_of(token: &[u8]) -> Bytes {
@@ -69,7 +70,7 @@ impl Front {
     /// been at another member a moment ago, so this member catches up first.
     pub(super) async fn local_for(&self, caller: &Caller) -> Result<View> {
         let view = self.local().await?;
-        let lacks_token = view.rights(caller, now()).is_err_and(|why| why == INVALID_TOKEN);
+        let lacks_token = view.rights(caller, now(&view)).is_err_and(|why| why == INVALID_TOKEN);
         if lacks_token && *self.has_quorum.borrow() { self.current().await } else { Ok(view) }
     }
 
@@ -79,7 +80,7 @@ impl Front {
             return Ok(caller);
         }
         let view = self.local_for(&caller).await?;
-        let Ok(user) = view.auth.owner_of(&caller.token, now()) else { return Ok(caller) };
+        let Ok(user) = view.auth.owner_of(&caller.token, now(&view)) else { return Ok(caller) };
         let password_revision = Some(user.password_revision);
         Ok(Caller { user: user.name.clone(), password_revision, ..default() })
     }
@@ -130,7 +131,7 @@ impl Front {
                 continue;
             }
             let Ok(view) = self.local().await else { continue };
-            let now = now();
+            let now = now(&view);
             let is_due = |digest: &Bytes| view.auth.tokens.needs_renewal(digest, now);
             let due: Vec<Bytes> = used.into_iter().filter(is_due).collect();
             drop(view);

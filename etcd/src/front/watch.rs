@@ -33,6 +33,8 @@ const STEP_COST: usize = 64;
 pub struct WatchStream<'a> {
     front: &'a Front,
     caller: &'a Caller,
+    /// The time at which the caller's token counts. Its later expiry ends no stream.
+    opened_at: u64,
     id: StreamId,
     wake: Arc<Notify>,
     /// The lowest id that a watcher may get whose client names none.
@@ -50,6 +52,7 @@ pub struct WatchStream<'a> {
 impl<'a> WatchStream<'a> {
     pub async fn open(front: &'a Front, caller: &'a Caller) -> Result<Self> {
         let view = front.local().await?;
+        let opened_at = now(&view);
         let mut state = front.hub.lock();
         let id = state.watchers.open_stream();
         let wake = Arc::clone(&state.watchers.stream(id).wake);
@@ -58,6 +61,7 @@ impl<'a> WatchStream<'a> {
         Ok(WatchStream {
             front,
             caller,
+            opened_at,
             id,
             wake,
             next_watch_id: 0,
@@ -151,7 +155,7 @@ impl<'a> WatchStream<'a> {
         if !store.auth.is_enabled {
             return Ok(());
         }
-        store.rights(self.caller, now())?.check_span(span, Access::Read)
+        store.rights(self.caller, self.opened_at)?.check_span(span, Access::Read)
     }
 
     /// Removes a watcher. Returns the response that says so, unless there is no such watcher.

@@ -226,6 +226,41 @@ async fn a_token_lasts_while_it_is_used_and_a_stream_outlasts_it() {
     );
 }
 
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[tokio::test]
+async fn a_step_of_the_clock_neither_ends_nor_prolongs_tokens() {
+    let mut cluster = Cluster::empty(1, &[CHEAP_PASSWORDS, "--auth-token-ttl=2"]);
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/quick/clock_step.c");
+    let mut compile = std::process::Command::new("cc");
+    compile.args(["-shared", "-fPIC", source, "-o"]).arg(cluster.path("clock.so"));
+    assert!(compile.status().unwrap().success());
+    cluster.variables.push(("LD_PRELOAD", "./clock.so"));
+    cluster.init(&[]);
+    cluster.start_all().await;
+    let anonymous = cluster.client(0).await;
+    anonymous.enable_users().await;
+    for (seconds, steps) in [("3600", 1), ("-3600", 2)] {
+        std::os::unix::fs::symlink(seconds, cluster.path("next")).unwrap();
+        fs::rename(cluster.path("next"), cluster.path("step")).unwrap();
+        let has_stepped = async || {
+            (cluster.log(0).matches("its clock has stepped").count() >= steps).then_some(())
+        };
+        eventually("the member notices the step", has_stepped).await;
+        let reads = async || {
+            let root = anonymous.log_in("root").await.unwrap();
+            root.range(get("a")).await.ok().map(|_| root)
+        };
+        let root = eventually("a new token is valid", reads).await;
+        // Each use would renew the token, and no command may move the store's time.
+        let began = Instant::now();
+        let is_over = async || (began.elapsed() > Duration::from_secs(5)).then_some(());
+        eventually("the time of a token has passed", is_over).await;
+        assert_eq!(root.range(get("a")).await, Err(INVALID_TOKEN), "{seconds}");
+        let mut stream = root.0.open(WATCH, &create(watch_of("a", ""))).await.unwrap();
+        assert!(next(&mut stream).await.canceled, "{seconds}");
+    }
+}
+
 /// etcd had these bugs: 13300 for a token after a change of other users, and 11123 and 13975 for a lease that never ends.
 #[tokio::test]
 async fn changes_of_users_hold_up_no_other_token_and_no_lease() {

@@ -32,7 +32,8 @@ enum Holder<'a> {
 }
 
 impl Store {
-    /// Identifies a caller, and fails if it is anonymous or its login has ended. `now` is in milliseconds since 1970.
+    /// Identifies a caller, and fails if it is anonymous or its login has ended. `now` is the cluster's time, in
+    /// milliseconds since 1970.
     pub fn rights(&self, caller: &Caller, now: u64) -> Result<Rights<'_>> {
         if !self.auth.is_enabled || caller.is_member {
             return Ok(Rights { store: self, holder: Holder::Unrestricted });
