@@ -41,6 +41,14 @@ pub struct Recipient {
     taken: AtomicU64,
     /// Tells the connection's task to close it.
     pub must_close: Notify,
+    /// HTTP/1 sends one response at a time, and each piece as a chunk.
+    pub is_http1: bool,
+}
+
+impl Recipient {
+    pub fn over_http1() -> Self {
+        Recipient { is_http1: true, ..Recipient::default() }
+    }
 }
 
 /// The socket of a connection, whose writes count as progress. Pieces alone would not do: HTTP/2 interleaves the frames
@@ -223,7 +231,9 @@ async fn close_when_stalled(
         let has_offer = taken < progress.offered.load(Relaxed);
         let starved_checks = of_response.check(taken, has_offer);
         let idle_checks = of_connection.check(recipient.taken.load(Relaxed), has_offer);
-        let is_stalled = idle_checks >= MAX_IDLE_CHECKS || starved_checks >= MAX_STARVED_CHECKS;
+        // In HTTP/1, whatever the connection takes is of this response, whose one piece may take long.
+        let is_starved = !recipient.is_http1 && starved_checks >= MAX_STARVED_CHECKS;
+        let is_stalled = idle_checks >= MAX_IDLE_CHECKS || is_starved;
         if is_stalled && is_contended() {
             recipient.must_close.notify_one();
         }

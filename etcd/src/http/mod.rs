@@ -290,15 +290,19 @@ impl Server {
     ) {
         let (input, output) = tokio::io::split(socket);
         let Some(Ok(input)) = self.before_first_request(Lenient::new(input)).await else { return };
+        let is_http2 = input.is_http2();
         let connection = Arc::new(Connection {
             calls: CallLimits::new(self.max_calls - self.max_calls / 4),
             scrapes: Arc::new(Semaphore::new(pages::MAX_SCRAPES_OF_CONNECTION)),
-            recipient: Arc::default(),
+            recipient: Arc::new(if is_http2 {
+                Recipient::default()
+            } else {
+                Recipient::over_http1()
+            }),
             certified_user,
             refused_at: Mutex::default(),
         });
         let output = MeteredSocket::new(output, Arc::clone(&connection.recipient));
-        let is_http2 = input.is_http2();
         let socket = tokio::io::join(input, output);
         let served = async {
             if is_http2 {

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::CallPermit;
-use super::delivery::{Recipient, deliver};
+use super::delivery::{Encoding, Recipient, deliver};
 use crate::api::Message;
 use crate::api::framing::Format;
 use crate::api::pieces::Pieces;
@@ -56,7 +56,12 @@ impl Responses {
             }
             return Ok(());
         };
-        let encoding = Box::new(messages.flat_map(move |message| Pieces::new(format, message)));
+        let encoding: Encoding = if format == Format::JsonStream && self.recipient.is_http1 {
+            // Each piece becomes a chunk, and clients such as etcd3gw decode each chunk by itself.
+            Box::new(messages.map(move |message| format.encode(&message)))
+        } else {
+            Box::new(messages.flat_map(move |message| Pieces::new(format, message)))
+        };
         let recipient = Arc::clone(&self.recipient);
         let delivery =
             deliver(encoding, grant, self.body.clone(), recipient, self.encoders.clone());

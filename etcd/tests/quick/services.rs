@@ -4,7 +4,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use synod_etcd::api::*;
 use synod_etcd::url::Url;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use crate::common::cluster::*;
@@ -63,6 +63,41 @@ async fn json_has_the_forms_of_etcds_gateway() {
     let (status, body) =
         ask("POST /v3/cluster/member/add", r#"{"peerURLs": ["http://a:1"]}"#).await;
     assert_eq!((status, &body["message"]), (400, &json!(NO_PEERS.message)));
+}
+
+#[tokio::test]
+async fn each_response_of_a_stream_in_json_is_one_chunk() {
+    /// Reads a chunk of HTTP/1.1, and decodes it by itself.
+    async fn result(socket: &mut BufReader<TcpStream>) -> Value {
+        let mut line = String::new();
+        socket.read_line(&mut line).await.unwrap();
+        let mut chunk = vec![0; usize::from_str_radix(line.trim(), 16).unwrap() + "\r\n".len()];
+        socket.read_exact(&mut chunk).await.unwrap();
+        serde_json::from_slice::<Value>(&chunk).unwrap()["result"].take()
+    }
+    let cluster = Cluster::start(1, &[]).await;
+    let open = async |path: &str, body: &str| {
+        let socket = TcpStream::connect(("127.0.0.1", cluster.port)).await.unwrap();
+        let mut socket = BufReader::new(socket);
+        let head = format!("POST /v3/{path} HTTP/1.1\r\ncontent-length: {}", body.len());
+        socket.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
+        while socket.read_line(&mut String::new()).await.unwrap() > "\r\n".len() {}
+        socket
+    };
+    let etcd = cluster.client(0).await;
+    let all = r#"{"create_request": {"key": "AA==", "range_end": "AA==", "prev_kv": true}}"#;
+    let mut watch = open("watch", all).await;
+    assert_eq!(result(&mut watch).await["created"], true);
+    for key in ["a", "b", "c", "d", "e"] {
+        etcd.put(put(key, vec![0; 900_000])).await.unwrap();
+        let value = result(&mut watch).await["events"][0]["kv"]["value"].take();
+        assert_eq!(value.as_str().unwrap().len(), 1_200_000);
+    }
+    let mut snapshot = open("maintenance/snapshot", "{}").await;
+    assert!(result(&mut snapshot).await["blob"].is_string());
+    // A worker encodes a response of this size.
+    etcd.delete(delete_all()).await.unwrap();
+    assert_eq!(result(&mut watch).await["events"].as_array().unwrap().len(), 5);
 }
 
 #[tokio::test]
