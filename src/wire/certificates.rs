@@ -9,8 +9,8 @@ use std::panic::RefUnwindSafe;
 /// Give them to [`ClusterConfig::set_certificates`](crate::ClusterConfig::set_certificates). synod checks in a handshake of
 /// TLS 1.3 that a peer has the private key of its certificate. All else is up to [`admits`](Self::admits).
 ///
-/// Both methods are called for each handshake, so certificates can be renewed while a member runs. Open connections are
-/// not checked again. The member's heartbeats wait meanwhile, so the methods must not read files or look up names.
+/// [`own`](Self::own) and `admits` are called for each handshake, so certificates can be renewed while a member runs. The
+/// member's heartbeats wait meanwhile, so no method may read files or look up names.
 pub trait Certificates: Debug + Send + Sync + RefUnwindSafe {
     /// Returns this process's chain of certificates, which begins with its own, and the private key of that one. All are
     /// in DER. `is_client` is true if this process opens the connection.
@@ -19,4 +19,11 @@ pub trait Certificates: Debug + Send + Sync + RefUnwindSafe {
     /// Returns true if the holder of this chain, at this address, may do all that a member may. `is_client` is true if
     /// the holder opens the connection.
     fn admits(&self, chain: &[&[u8]], address: IpAddr, is_client: bool) -> bool;
+
+    /// Returns a number that changes whenever `admits` may refuse a holder that it has admitted, as after a revocation.
+    /// Each open connection is then checked again before its next frame counts, and is closed if it is refused. This is
+    /// called for most packets, so it must be fast.
+    fn generation(&self) -> u64 {
+        0
+    }
 }

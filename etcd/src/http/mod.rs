@@ -82,7 +82,7 @@ pub struct Server {
     /// Has a permit for each further page of metrics.
     scrapes: Arc<Semaphore>,
     is_stopping: watch::Sender<bool>,
-    failed_handshakes: Throttle,
+    refusals: Throttle,
     lack_of_slots: Throttle,
 }
 
@@ -158,7 +158,7 @@ impl Server {
             scrapes: Arc::new(Semaphore::new(pages::MAX_SCRAPES)),
             request_memory: Arc::new(Semaphore::new(REQUEST_MEMORY)),
             is_stopping: watch::Sender::new(false),
-            failed_handshakes: Throttle::default(),
+            refusals: Throttle::default(),
             lack_of_slots: Throttle::default(),
         }
     }
@@ -240,6 +240,7 @@ impl Server {
         let Some(tls) = tls else { return self.serve(socket, String::new(), slot).await };
         let peer = socket.to_string();
         let address = socket.peer_ip();
+        let generation = tls.generation();
         let handshake = async {
             // Each handshake reads the certificates' files again. A peer that sends nothing must not cause that.
             socket.readable().await?;
@@ -247,26 +248,32 @@ impl Server {
         };
         match self.before_first_request(handshake).await {
             Some(Ok(socket)) => {
+                let chain = socket.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
                 if self.audience == Audience::Peers {
-                    let chain = socket.get_ref().1.peer_certificates().unwrap_or_default();
                     let chain: Vec<&[u8]> = chain.iter().map(|der| &**der).collect();
                     if !address.is_some_and(|address| self.front.admits_peer(&chain, address)) {
                         return;
                     }
                 }
                 let mut user = String::new();
-                if let Some([certificate, ..]) = socket.get_ref().1.peer_certificates() {
+                if let Some(certificate) = chain.first() {
                     slot.mark_proven();
                     if self.audience == (Audience::Clients { has_certified_users: true }) {
                         let name = tls::common_name(certificate);
                         user = name.filter(|name| name.len() <= MAX_NAME).unwrap_or_default();
                     }
                 }
-                self.serve(socket, user, slot).await;
+                tokio::select! {
+                    biased;
+                    why = tls.revocation(&chain, generation) => {
+                        self.refusals.warn(format_args!("the connection of {peer} is closed: {why}"));
+                    }
+                    () = Arc::clone(&self).serve(socket, user, slot) => {}
+                }
             }
             Some(Err(why)) => {
                 if let Some(why) = tls::explain(&why) {
-                    self.failed_handshakes
+                    self.refusals
                         .warn(format_args!("the TLS handshake of {peer} has failed: {why}"));
                 }
             }

@@ -353,6 +353,7 @@ impl Start<'_> {
             Peers { etcd_name, certificates: self.certificates, folder, saved: Mutex::new(saved) };
         if let Some(certificates) = &peers.certificates {
             certificates.expect(&peers.urls_of_others());
+            certificates.expect(&self.own_urls);
         }
         Ok(Prepared { peers, listeners, for_node, warnings })
     }

@@ -7,8 +7,8 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use der::{Reader, SliceReader};
 use tokio_rustls::rustls::pki_types::pem::{PemObject, SectionKind};
+use x509_parser::asn1_rs::{Any, FromDer};
 
 /// The size of the largest file, in bytes.
 const MAX_FILE: u64 = 256 << 20;
@@ -81,18 +81,14 @@ pub fn objects(bytes: &[u8], wanted: Kind) -> Result<Vec<Object>, String> {
 }
 
 fn from_der(bytes: &[u8], kind: Kind) -> Option<Vec<Object>> {
-    let mut reader = SliceReader::new(bytes).ok()?;
+    let mut rest = bytes.trim_ascii_start();
     let mut objects = Vec::new();
-    while let Some(first) = reader.peek_byte() {
-        if first == SEQUENCE {
-            objects.push(Object { kind, der: reader.tlv_bytes().ok()?.to_vec() });
-        } else if first.is_ascii_whitespace() {
-            reader.read_byte().ok()?;
-        } else {
-            return None;
-        }
+    while let [SEQUENCE, ..] = rest {
+        let (after, _) = Any::from_der(rest).ok()?;
+        objects.push(Object { kind, der: rest[..rest.len() - after.len()].to_vec() });
+        rest = after.trim_ascii_start();
     }
-    Some(objects)
+    rest.is_empty().then_some(objects)
 }
 
 /// Drops byte-order marks, the zero bytes of UTF-16, and other letters than ASCII, which only comments have. This also
@@ -175,6 +171,8 @@ pub struct Watched<T, const N: usize> {
     pub value: Arc<T>,
     /// Why the value is older than the files.
     pub problem: Option<String>,
+    /// What follows from a problem, for its message.
+    pub consequence: &'static str,
     paths: [PathBuf; N],
     parse: Parse<T, N>,
     /// The contents at the last reading. Comparing times or sizes would miss changes: `cp -p` keeps the time, and a
@@ -188,6 +186,7 @@ impl<T, const N: usize> Watched<T, N> {
         Ok(Watched {
             value: Arc::new(parse(&files)?),
             problem: None,
+            consequence: "what was read before stays in use",
             paths,
             parse,
             seen: Ok(files),
@@ -217,8 +216,7 @@ impl<T, const N: usize> Watched<T, N> {
                 true
             }
             Err(why) => {
-                let problem =
-                    format!("{why}; what was read before stays in use until this is solved");
+                let problem = format!("{why}; {} until this is solved", self.consequence);
                 tracing::warn!("{problem}");
                 self.problem = Some(problem);
                 false

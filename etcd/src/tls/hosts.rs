@@ -73,9 +73,13 @@ impl Hosts {
         }
     }
 
+    /// Returns the names of the machine at this address.
     pub fn names_of(&self, address: IpAddr) -> Vec<String> {
+        // Debian gives a machine's own name the address 127.0.1.1, but a connection to that comes from 127.0.0.1.
+        let is_same =
+            |own: &IpAddr| *own == address || (own.is_loopback() && address.is_loopback());
         let known = self.known();
-        let names = known.addresses.iter().filter(|(_, addresses)| addresses.contains(&address));
+        let names = known.addresses.iter().filter(|(_, addresses)| addresses.iter().any(is_same));
         names.map(|(name, _)| name.clone()).collect()
     }
 }

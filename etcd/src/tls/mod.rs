@@ -13,9 +13,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use synod::{HealthState, Reporter};
+use tokio::sync::watch;
+use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use tokio_rustls::rustls::server::NoServerSessionStorage;
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{self, AlertDescription, CertificateError, ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -79,14 +82,16 @@ impl Identity {
 pub fn connector(trusted: &Path, own: Option<(&Path, &Path)>) -> Result<TlsConnector, Error> {
     let trusted = Trusted::parse(&[File::read(trusted)?])?;
     let own = own.map(|(cert, key)| Identity::parse(&[File::read(cert)?, File::read(key)?]));
-    connector_with(trusted.into(), own.transpose()?.as_ref())
+    let servers =
+        Servers { trusted: trusted.into(), revoked: Arc::default(), names: Arc::default() };
+    connector_with(servers, own.transpose()?.as_ref())
 }
 
-fn connector_with(trusted: Arc<Trusted>, own: Option<&Identity>) -> Result<TlsConnector, Error> {
+fn connector_with(servers: Servers, own: Option<&Identity>) -> Result<TlsConnector, Error> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Servers { trusted }));
+        .with_custom_certificate_verifier(Arc::new(servers));
     let mut config = match own {
         Some(own) => {
             let identity = Arc::clone(&own.certified);
@@ -95,19 +100,25 @@ fn connector_with(trusted: Arc<Trusted>, own: Option<&Identity>) -> Result<TlsCo
         None => builder.with_no_client_auth(),
     };
     config.alpn_protocols = vec![b"h2".into()];
+    // A resumed session shows no certificate.
+    config.resumption = Resumption::disabled();
     Ok(Arc::new(config).into())
 }
 
 /// Returns the common name of a certificate's subject.
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    Some(Certificate::parse(certificate)?.subject.common)
+    Certificate::parse(certificate)?.subject.common
 }
 
 /// Says why a handshake has failed. Returns `None` if the cause is the network.
 pub fn explain(error: &io::Error) -> Option<String> {
+    error.get_ref()?.downcast_ref().map(describe)
+}
+
+fn describe(error: &rustls::Error) -> String {
     // A peer whose key we cannot check does not show its certificate at all, so its type can only be guessed.
     let keys = format!("its key must be of the type {SUPPORTED_KEYS}, and not P-521");
-    Some(match error.get_ref()?.downcast_ref()? {
+    match error {
         rustls::Error::InvalidCertificate(CertificateError::Other(why)) => why.to_string(),
         rustls::Error::NoCertificatesPresented => format!(
             "the client has shown no certificate. If it has one, a trusted authority must have issued it, and {keys}"
@@ -116,7 +127,7 @@ pub fn explain(error: &io::Error) -> Option<String> {
             format!("{why}. If the other side has a certificate, {keys}")
         }
         why => why.to_string(),
-    })
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -138,27 +149,27 @@ struct Parts {
 }
 
 impl Parts {
-    /// Returns true if a part is new.
-    fn refresh(&mut self) -> bool {
-        let identity = self.identity.refresh();
+    /// Reads the files that say who is admitted. Returns true if one is new.
+    fn refresh_rules(&mut self) -> bool {
         let trusted = self.trusted.as_mut().is_some_and(Watched::refresh);
         let revoked = self.revoked.as_mut().is_some_and(Watched::refresh);
-        identity || trusted || revoked
+        trusted || revoked
+    }
+
+    /// Returns `None` if clients need no certificate.
+    fn clients(&self) -> Option<Clients> {
+        Some(Clients {
+            trusted: Arc::clone(&self.trusted.as_ref()?.value),
+            revoked: Revoked::of(self.revoked.as_ref()),
+            names: self.policy.client_cert_allowed_hostname.clone(),
+        })
     }
 
     fn server_config(&self) -> Result<Arc<ServerConfig>, rustls::Error> {
         let builder = self.policy.builder()?;
-        let builder = match &self.trusted {
+        let builder = match self.clients() {
             None => builder.with_no_client_auth(),
-            Some(trusted) => builder.with_client_cert_verifier(Arc::new(Clients {
-                trusted: Arc::clone(&trusted.value),
-                revoked: self
-                    .revoked
-                    .as_ref()
-                    .map(|file| Arc::clone(&file.value))
-                    .unwrap_or_default(),
-                names: self.policy.client_cert_allowed_hostname.clone(),
-            })),
+            Some(clients) => builder.with_client_cert_verifier(Arc::new(clients)),
         };
         let identity = SingleCertAndKey::from(Arc::clone(&self.identity.value.certified));
         let mut config = builder.with_cert_resolver(Arc::new(identity));
@@ -173,7 +184,11 @@ impl Parts {
 }
 
 /// Reads its files for each connection, so certificates are renewed without a restart.
-pub struct Acceptor(Mutex<Loaded>);
+pub struct Acceptor {
+    loaded: Mutex<Loaded>,
+    /// Counts the changes of the trusted and the revoked certificates.
+    generation: watch::Sender<u64>,
+}
 
 struct Loaded {
     parts: Parts,
@@ -182,18 +197,24 @@ struct Loaded {
 
 impl Acceptor {
     pub fn new(files: Files) -> Result<Self, Error> {
-        let parts = Parts {
+        let mut parts = Parts {
             identity: Watched::new([files.cert, files.key], Identity::parse)?,
             trusted: files.trusted.map(|path| Watched::new([path], Trusted::parse)).transpose()?,
             revoked: files.revoked.map(|path| Watched::new([path], Revoked::parse)).transpose()?,
             policy: files.policy,
         };
+        if let Some(revoked) = &mut parts.revoked {
+            revoked.consequence = "new connections are refused";
+        }
         let config = parts.server_config()?;
-        Ok(Acceptor(Mutex::new(Loaded { parts, config })))
+        Ok(Acceptor {
+            loaded: Mutex::new(Loaded { parts, config }),
+            generation: watch::Sender::new(0),
+        })
     }
 
     fn loaded(&self) -> MutexGuard<'_, Loaded> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns a warning for each surprise that these files hold for an operator.
@@ -216,7 +237,7 @@ impl Acceptor {
         of_revoked.or(of_trusted).or(identity.problem.clone())
     }
 
-    /// Keeps a finding raised while a file cannot be used: a certificate may then expire, or a revoked client be served.
+    /// Keeps a finding raised while a file cannot be used: a certificate may then expire, or all clients be refused.
     pub async fn report(self: Arc<Self>, reporter: Reporter, finding: &'static str) {
         let mut had_problem = false;
         loop {
@@ -238,12 +259,41 @@ impl Acceptor {
     /// Reads the files again, and returns the acceptor for the next handshake.
     pub fn current(&self) -> TlsAcceptor {
         let mut loaded = self.loaded();
-        if loaded.parts.refresh() {
+        let list_problem = |parts: &Parts| parts.revoked.as_ref()?.problem.clone();
+        let earlier_problem = list_problem(&loaded.parts);
+        let has_new_identity = loaded.parts.identity.refresh();
+        let has_new_rules = loaded.parts.refresh_rules();
+        if has_new_rules {
+            self.generation.send_modify(|generation| *generation += 1);
+        }
+        if has_new_identity || has_new_rules || list_problem(&loaded.parts) != earlier_problem {
             match loaded.parts.server_config() {
                 Ok(config) => loaded.config = config,
                 Err(why) => tracing::warn!("the earlier certificates stay in use: {why}"),
             }
         }
         Arc::clone(&loaded.config).into()
+    }
+
+    /// Returns a number that grows whenever the files may refuse somebody whom they have admitted.
+    pub fn generation(&self) -> u64 {
+        *self.generation.borrow()
+    }
+
+    /// Waits until the files refuse a client that was admitted with this chain, and says why. `checked` is the
+    /// [generation](Self::generation) from before its handshake.
+    pub async fn revocation(&self, chain: &[CertificateDer<'_>], mut checked: u64) -> String {
+        let mut generations = self.generation.subscribe();
+        loop {
+            let _ = generations.wait_for(|generation| *generation != checked).await;
+            checked = self.generation();
+            let clients = self.loaded().parts.clients();
+            if let Some(clients) = clients
+                && let [own, intermediates @ ..] = chain
+                && let Err(why) = clients.verify_client_cert(own, intermediates, UnixTime::now())
+            {
+                return describe(&why);
+            }
+        }
     }
 }

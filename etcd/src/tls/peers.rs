@@ -2,6 +2,8 @@
 //!
 //! Whoever is admitted may do everything, whatever users there are. One authority often signs for clients too. So a
 //! peer's certificate must also name its address, as that of a client seldom does. etcd admits one without any names.
+//!
+//! A member's own certificate is checked like any other, also when it connects to itself: others may have the same one.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -11,12 +13,12 @@ use std::thread;
 use std::time::Duration;
 
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use webpki::EndEntityCert;
 
 use super::files::Watched;
 use super::hosts::Hosts;
-use super::verify::{Revoked, Trusted};
+use super::verify::{PeerNames, Revoked, Servers, Trusted, Usage, has_name};
 use super::{Acceptor, Files, Identity, connector_with};
 use crate::Error;
 use crate::throttle::Throttle;
@@ -45,6 +47,7 @@ struct Contents {
     client: Arc<Identity>,
     trusted: Arc<Trusted>,
     revoked: Arc<Revoked>,
+    generation: u64,
 }
 
 pub struct PeerCertificates {
@@ -52,8 +55,7 @@ pub struct PeerCertificates {
     pub acceptor: Arc<Acceptor>,
     /// A copy, because the acceptor is locked while it reads files.
     contents: Mutex<Contents>,
-    common_names: Vec<String>,
-    host_names: Vec<ServerName<'static>>,
+    names: Arc<PeerNames>,
     checks_client_address: bool,
     hosts: Arc<Hosts>,
     refusals: Throttle,
@@ -66,7 +68,8 @@ impl Contents {
             server: Arc::clone(&parts.identity.value),
             client: Arc::clone(&client.unwrap_or(&parts.identity).value),
             trusted: Arc::clone(&parts.trusted.as_ref().expect("peers have an authority").value),
-            revoked: parts.revoked.as_ref().map(|file| Arc::clone(&file.value)).unwrap_or_default(),
+            revoked: Revoked::of(parts.revoked.as_ref()),
+            generation: acceptor.generation(),
         }
     }
 }
@@ -81,8 +84,7 @@ impl PeerCertificates {
         let certificates = Arc::new(PeerCertificates {
             contents: Mutex::new(Contents::of(&acceptor, client.as_ref())),
             acceptor,
-            common_names,
-            host_names,
+            names: Arc::new(PeerNames { common: common_names, hosts: host_names }),
             checks_client_address,
             hosts: Hosts::start()?,
             refusals: Throttle::default(),
@@ -117,38 +119,28 @@ impl PeerCertificates {
     }
 
     pub fn connector(&self) -> Result<TlsConnector, Error> {
-        let Contents { client, trusted, .. } = self.contents();
-        connector_with(trusted, Some(&client))
+        let Contents { client, trusted, revoked, .. } = self.contents();
+        connector_with(Servers { trusted, revoked, names: Arc::clone(&self.names) }, Some(&client))
     }
 
     fn check(&self, chain: &[&[u8]], address: IpAddr, is_client: bool) -> Result<(), String> {
         let chain: Vec<CertificateDer<'_>> = chain.iter().map(|der| (*der).into()).collect();
         let (own, intermediates) = chain.split_first().ok_or("it has shown no certificate")?;
-        let Contents { server, client, trusted, revoked } = self.contents();
-        // The roles of a member connect to each other, and so do its own clients.
-        if [server, client].iter().any(|identity| identity.certified.cert.first() == Some(own)) {
-            return Ok(());
-        }
-        let certificate = trusted.verify_peer(own, intermediates, is_client, &revoked)?;
-        let names = EndEntityCert::try_from(own).map_err(|why| why.to_string())?;
-        let has_name = |name: &ServerName<'_>| names.verify_is_valid_for_subject_name(name).is_ok();
-        if !self.common_names.is_empty() && !self.common_names.contains(&certificate.subject.common)
-        {
-            return Err(format!("{certificate} has no name of --peer-cert-allowed-cn"));
-        }
-        if !self.host_names.is_empty() && !self.host_names.iter().any(has_name) {
-            return Err(format!("{certificate} has no name of --peer-cert-allowed-hostname"));
-        }
+        let Contents { trusted, revoked, .. } = self.contents();
+        let usage = Usage { is_of_client: is_client, now: UnixTime::now() };
+        let certificate = trusted.verify(own, intermediates, usage, &revoked)?;
+        self.names.check(&certificate, own)?;
         let is_named_otherwise =
-            !certificate.has_alternative_names && !self.common_names.is_empty();
+            !certificate.has_alternative_names && !self.names.common.is_empty();
         if is_client && (!self.checks_client_address || is_named_otherwise) {
             return Ok(());
         }
         let hosts = self.hosts.names_of(address).into_iter().flat_map(ServerName::try_from);
-        if hosts.chain([address.into()]).any(|name| has_name(&name)) {
+        if hosts.chain([address.into()]).any(|name| has_name(own, &name)) {
             return Ok(());
         }
         // The peer dials again, and a name may have this address by then.
+        let names = EndEntityCert::try_from(own).map_err(|why| why.to_string())?;
         self.hosts.add(names.valid_dns_names());
         Err(format!("{certificate} names neither that address nor a host that is known to have it"))
     }
@@ -165,9 +157,19 @@ impl synod::Certificates for PeerCertificates {
     fn admits(&self, chain: &[&[u8]], address: IpAddr, is_client: bool) -> bool {
         let checked = self.check(chain, address, is_client);
         if let Err(why) = &checked {
-            self.refusals.warn(format_args!("the peer at {address} is refused: {why}"));
+            let (own, _) = self.own(is_client);
+            let advice = if own.first().map(Vec::as_slice) == chain.first().copied() {
+                ". That is this member's own certificate, with which it also connects to itself: renew it"
+            } else {
+                ""
+            };
+            self.refusals.warn(format_args!("the peer at {address} is refused: {why}{advice}"));
         }
         checked.is_ok()
+    }
+
+    fn generation(&self) -> u64 {
+        self.contents.lock().unwrap_or_else(PoisonError::into_inner).generation
     }
 }
 

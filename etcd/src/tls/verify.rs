@@ -8,7 +8,6 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use der::asn1::ObjectIdentifier;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
@@ -25,37 +24,73 @@ use tokio_rustls::rustls::{
 };
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
-use super::files::{File, Kind, Object};
+use super::files::{File, Kind, Object, Watched};
 use super::provider;
-use super::x509::{CLIENT_AUTH, Certificate, RevocationList, SERVER_AUTH};
+use super::x509::{Certificate, RevocationList};
 
 /// The revocation lists of a file.
 #[derive(Debug, Default)]
-pub struct Revoked(Vec<RevocationList>);
+pub struct Revoked {
+    lists: Vec<RevocationList>,
+    /// Why the file cannot be used. It may revoke anybody then.
+    problem: Option<String>,
+}
 
 impl Revoked {
     pub fn parse([file]: &[File; 1]) -> Result<Self, String> {
         Revoked::among(&file.objects(Kind::RevocationList)?, file)
     }
 
+    /// Returns what counts at the last reading of this file, if there is one.
+    pub fn of(file: Option<&Watched<Revoked, 1>>) -> Arc<Self> {
+        match file {
+            Some(Watched { problem: None, value, .. }) => Arc::clone(value),
+            Some(file) => Arc::new(Revoked { lists: Vec::new(), problem: file.problem.clone() }),
+            None => Arc::default(),
+        }
+    }
+
     fn among(objects: &[Object], file: &File) -> Result<Self, String> {
         let lists = objects.iter().filter(|object| object.kind == Kind::RevocationList);
         let lists: Option<_> = lists.map(|list| RevocationList::parse(&list.der)).collect();
-        lists.map(Revoked).ok_or_else(|| file.error("a list of revoked certificates is malformed"))
+        let lists =
+            lists.ok_or_else(|| file.error("a list of revoked certificates is malformed"))?;
+        Ok(Revoked { lists, problem: None })
     }
 
     /// Like etcd, this looks only at serial numbers. So a list counts whoever has issued it, and also after its end.
     fn check(&self, chain: &[Certificate]) -> Result<(), String> {
+        if let Some(problem) = &self.problem {
+            return Err(problem.clone());
+        }
         for certificate in chain {
-            if let Some(list) = self.0.iter().find(|list| list.has(&certificate.serial)) {
-                return Err(format!(
-                    "{certificate} is revoked: its serial number {} is in the list of {}",
-                    certificate.serial, list.issuer
-                ));
+            for list in &self.lists {
+                check_not_listed(certificate, list)?;
             }
         }
         Ok(())
     }
+
+    /// Checks a trusted authority, which a holder need not show. Only the lists of its own issuer count, because the
+    /// serial number of a root is often that of a holder too.
+    fn check_authority(&self, authority: &Certificate) -> Result<(), String> {
+        for list in &self.lists {
+            if list.issuer == authority.issuer && list.issuer != authority.subject {
+                check_not_listed(authority, list)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_not_listed(certificate: &Certificate, list: &RevocationList) -> Result<(), String> {
+    if !list.serials.contains(&certificate.serial) {
+        return Ok(());
+    }
+    Err(format!(
+        "{certificate} is revoked: its serial number {:02X} is in the list of {}",
+        certificate.serial, list.issuer
+    ))
 }
 
 /// What a file of trusted certificates has.
@@ -95,45 +130,34 @@ impl Trusted {
         self.certificates.iter().filter_map(|(_, certificate)| certificate.check_key().err())
     }
 
-    /// Checks the chain of another member, and returns that member's certificate.
-    pub fn verify_peer(
-        &self,
-        own: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        is_of_client: bool,
-        revoked: &Revoked,
-    ) -> Result<Certificate, String> {
-        let mut chain =
-            self.verify(own, intermediates, Usage { is_of_client, now: UnixTime::now() })?;
-        revoked.check(&chain)?;
-        Ok(chain.swap_remove(0))
-    }
-
-    /// Checks the chain that a peer has shown, and returns its parsed certificates.
-    fn verify(
+    /// Checks the chain that the other side has shown, and returns the certificate of its holder.
+    pub fn verify(
         &self,
         own: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         usage: Usage,
-    ) -> Result<Vec<Certificate>, String> {
+        revoked: &Revoked,
+    ) -> Result<Certificate, String> {
         let chain = std::iter::once(own).chain(intermediates).map(|der| Certificate::parse(der));
-        let chain: Vec<_> = chain.collect::<Option<_>>().ok_or("a certificate is malformed")?;
+        let mut chain: Vec<_> = chain.collect::<Option<_>>().ok_or("a certificate is malformed")?;
         chain[0].check_holder()?;
         usage.check(&chain[0])?;
         self.revoked.check(&chain)?;
+        revoked.check(&chain)?;
         if self.certificates.iter().any(|(der, _)| der == own) {
-            return Ok(chain);
+            return Ok(chain.swap_remove(0));
         }
         let refusal = RefCell::new(None);
         let check_path = |path: &VerifiedPath<'_>| {
-            self.check_issuers(path, usage).map_err(|why| {
+            self.check_issuers(path, usage, revoked).map_err(|why| {
                 refusal.replace(Some(why));
                 // The search goes on, because a renewed authority may follow an expired one.
                 webpki::Error::UnknownIssuer
             })
         };
         let found = EndEntityCert::try_from(own).and_then(|holder| {
-            let purpose = KeyUsage::required_if_present(usage.purpose().0.as_bytes());
+            let purpose =
+                if usage.is_of_client { KeyUsage::client_auth() } else { KeyUsage::server_auth() };
             let anchors = &self.anchors.roots;
             let all = self.algorithms.all;
             holder
@@ -149,12 +173,17 @@ impl Trusted {
                 .map(drop)
         });
         match found {
-            Ok(()) => Ok(chain),
+            Ok(()) => Ok(chain.swap_remove(0)),
             Err(why) => Err(refusal.take().unwrap_or_else(|| self.explain(&why, &chain))),
         }
     }
 
-    fn check_issuers(&self, path: &VerifiedPath<'_>, usage: Usage) -> Result<(), String> {
+    fn check_issuers(
+        &self,
+        path: &VerifiedPath<'_>,
+        usage: Usage,
+        revoked: &Revoked,
+    ) -> Result<(), String> {
         let mut depth = 0;
         for intermediate in path.intermediate_certificates() {
             let issuer = Certificate::parse(&intermediate.der()).ok_or("an issuer is malformed")?;
@@ -164,6 +193,8 @@ impl Trusted {
         let mut all = self.anchors.roots.iter().zip(&self.certificates);
         let root = all.find(|(anchor, _)| std::ptr::eq(*anchor, path.anchor()));
         let (_, (_, root)) = root.ok_or("the authority is not trusted")?;
+        self.revoked.check_authority(root)?;
+        revoked.check_authority(root)?;
         usage.check_issuer(root, depth)
     }
 
@@ -201,26 +232,23 @@ impl Trusted {
 
 /// For what, and when, a certificate is shown.
 #[derive(Clone, Copy)]
-struct Usage {
-    is_of_client: bool,
-    now: UnixTime,
+pub struct Usage {
+    pub is_of_client: bool,
+    pub now: UnixTime,
 }
 
 impl Usage {
-    fn purpose(self) -> (&'static ObjectIdentifier, &'static str) {
-        if self.is_of_client { (&CLIENT_AUTH, "clientAuth") } else { (&SERVER_AUTH, "serverAuth") }
-    }
-
     fn check(self, certificate: &Certificate) -> Result<(), String> {
         let now = Duration::from_secs(self.now.as_secs());
         let date = |time| humantime::format_rfc3339_seconds(UNIX_EPOCH + time);
-        let (purpose, name) = self.purpose();
         if now < certificate.not_before {
             Err(format!("{certificate} is not valid before {}", date(certificate.not_before)))
         } else if now > certificate.not_after {
             Err(format!("{certificate} has expired at {}", date(certificate.not_after)))
-        } else if !certificate.is_for(*purpose) {
-            Err(format!("{certificate} lacks {name} in its extended key usage"))
+        } else if self.is_of_client && !certificate.is_for_clients {
+            Err(format!("{certificate} lacks clientAuth in its extended key usage"))
+        } else if !self.is_of_client && !certificate.is_for_servers {
+            Err(format!("{certificate} lacks serverAuth in its extended key usage"))
         } else if certificate.has_unknown_restriction {
             Err(format!("{certificate} has a critical extension that is not known"))
         } else {
@@ -230,7 +258,7 @@ impl Usage {
 
     /// `depth` is the number of authorities between this one and the holder.
     fn check_issuer(self, issuer: &Certificate, depth: u32) -> Result<(), String> {
-        if !issuer.may_sign() {
+        if !issuer.may_sign {
             return Err(format!("{issuer} has signed another, but is not that of an authority"));
         } else if issuer.max_path.is_some_and(|max| depth > max) {
             return Err(format!("{issuer} allows fewer than {depth} authorities below it"));
@@ -292,14 +320,10 @@ impl ClientCertVerifier for Clients {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let usage = Usage { is_of_client: true, now };
-        let chain = self.trusted.verify(own, intermediates, usage).map_err(refused)?;
-        self.revoked.check(&chain).map_err(refused)?;
-        if !self.names.is_empty() {
-            let own = ParsedCertificate::try_from(own)?;
-            if !self.names.iter().any(|name| verify_server_name(&own, name).is_ok()) {
-                let why = "the certificate has no name of --client-cert-allowed-hostname";
-                return Err(refused(why.into()));
-            }
+        self.trusted.verify(own, intermediates, usage, &self.revoked).map_err(refused)?;
+        if !self.names.is_empty() && !self.names.iter().any(|name| has_name(own, name)) {
+            let why = "the certificate has no name of --client-cert-allowed-hostname";
+            return Err(refused(why.into()));
         }
         Ok(ClientCertVerified::assertion())
     }
@@ -307,10 +331,39 @@ impl ClientCertVerifier for Clients {
     verify_signatures!();
 }
 
+/// The names of which a peer's certificate must have one. An empty list demands none.
+#[derive(Debug, Default)]
+pub struct PeerNames {
+    pub common: Vec<String>,
+    pub hosts: Vec<ServerName<'static>>,
+}
+
+impl PeerNames {
+    /// Checks a certificate, which is given both parsed and in DER.
+    pub fn check(&self, certificate: &Certificate, der: &CertificateDer<'_>) -> Result<(), String> {
+        let common = certificate.subject.common.as_ref();
+        if !self.common.is_empty() && !common.is_some_and(|name| self.common.contains(name)) {
+            return Err(format!("{certificate} has no name of --peer-cert-allowed-cn"));
+        }
+        if !self.hosts.is_empty() && !self.hosts.iter().any(|name| has_name(der, name)) {
+            return Err(format!("{certificate} has no name of --peer-cert-allowed-hostname"));
+        }
+        Ok(())
+    }
+}
+
+/// Returns true if a certificate is valid for this host or address.
+pub fn has_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
+    let parsed = ParsedCertificate::try_from(certificate);
+    parsed.and_then(|parsed| verify_server_name(&parsed, name)).is_ok()
+}
+
 /// Verifies servers.
 #[derive(Debug)]
 pub struct Servers {
     pub trusted: Arc<Trusted>,
+    pub revoked: Arc<Revoked>,
+    pub names: Arc<PeerNames>,
 }
 
 impl ServerCertVerifier for Servers {
@@ -323,7 +376,9 @@ impl ServerCertVerifier for Servers {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let usage = Usage { is_of_client: false, now };
-        self.trusted.verify(own, intermediates, usage).map_err(refused)?;
+        let holder =
+            self.trusted.verify(own, intermediates, usage, &self.revoked).map_err(refused)?;
+        self.names.check(&holder, own).map_err(refused)?;
         verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
         Ok(ServerCertVerified::assertion())
     }

@@ -9,6 +9,8 @@ use rcgen::{
     BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
     date_time_ymd,
 };
+use synod_etcd::api::WatchResponse;
+use synod_etcd::client::Client;
 use synod_etcd::settings::{Mode, Settings};
 use synod_etcd::tls::files::{Kind, objects};
 use synod_etcd::tls::x509::{Certificate, RevocationList};
@@ -17,6 +19,7 @@ use tempfile::TempDir;
 
 use crate::common::certificates::{Holder, authority};
 use crate::common::cluster::*;
+use crate::common::{all_from, get, put};
 use crate::decoders::{rounds, spoil};
 
 fn expired(params: &mut CertificateParams) {
@@ -194,14 +197,15 @@ async fn files_are_read_again_until_they_load_and_each_by_itself() {
         fs::rename(away(name), folder.path(name)).unwrap();
         assert_eq!(folder.path(name).metadata().unwrap().modified().unwrap(), renewed);
     };
-    folder.connect(&server, &leaves).await.unwrap();
-    assert_refused(folder.connect(&server, &comes).await, "no trusted authority");
+    // The list that cannot be read may revoke anybody.
+    assert_refused(folder.connect(&server, &leaves).await, "new connections are refused");
     assert!(server.problem().unwrap().contains("revoked: Is a directory"));
 
-    fs::rename(away("trusted"), folder.path("trusted")).unwrap();
-    folder.connect(&server, &comes).await.unwrap();
     make_readable("revoked");
     assert_refused(folder.connect(&server, &leaves).await, "is revoked");
+    assert_refused(folder.connect(&server, &comes).await, "no trusted authority");
+    fs::rename(away("trusted"), folder.path("trusted")).unwrap();
+    folder.connect(&server, &comes).await.unwrap();
     assert!(server.problem().unwrap().contains("key: Is a directory"));
     make_readable("key");
     assert_refused(folder.connect(&server, &stays).await, "\"server\" is self-signed");
@@ -276,6 +280,99 @@ async fn only_a_valid_authority_admits_others() {
     folder.connect(&server, &below(&root)).await.unwrap();
     folder.connect(&server, &short.issue("client")).await.unwrap();
     assert_refused(folder.connect(&server, &below(&short)).await, "authorities below it");
+}
+
+#[tokio::test]
+async fn a_trusted_authority_is_revoked_by_its_issuer_even_if_no_client_shows_it() {
+    let root = Holder::root("root");
+    let mut between = Holder::new("between", Some(&root), authority);
+    between.is_root = true;
+    let folder = Folder::new(&[&root, &between]);
+    folder.write("revoked", root.revoke(&between) + &root.revoke(&root));
+    let server = folder.start().unwrap();
+    assert_refused(folder.connect(&server, &between.issue("a")).await, "\"between\" is revoked");
+    folder.connect(&server, &root.issue("b")).await.unwrap();
+}
+
+/// Replaces some bytes of a certificate or a list by as many others.
+fn patched(der: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
+    let at = der.windows(old.len()).rposition(|found| found == old).unwrap();
+    [&der[..at], new, &der[at + old.len()..]].concat()
+}
+
+#[test]
+fn a_common_name_is_decoded_by_its_type_and_the_last_one_counts() {
+    const UTF8: u8 = 12;
+    const NUMERIC: u8 = 18;
+    const PRINTABLE: u8 = 19;
+    const TELETEX: u8 = 20;
+    const IA5: u8 = 22;
+    const UNIVERSAL: u8 = 28;
+    const UTF16: u8 = 30;
+    const OCTETS: u8 = 4;
+    const CONTEXT_SPECIFIC: u8 = 0x80;
+    let holder = Holder::new("first", None, |params| {
+        params.distinguished_name.push(rcgen::DnType::CustomDnType(vec![2, 5, 4, 3]), "last");
+    });
+    let certificate = der(&holder.pem, Kind::Certificate);
+    for (tag, bytes, expected) in [
+        (UTF8, b"root", Some("root")),
+        (UTF8, b"r\xc3\xbct", Some("rüt")),
+        (UTF8, b"r\xfcot", None),
+        (PRINTABLE, b"root", Some("root")),
+        (PRINTABLE, b"r\xc3\xbct", None),
+        (IA5, b"root", Some("root")),
+        (IA5, b"r\xc3\xbct", None),
+        (NUMERIC, b"12 3", Some("12 3")),
+        (NUMERIC, b"root", None),
+        (TELETEX, b"r\xfcot", Some("rüot")),
+        (UTF16, b"root", Some("\u{726f}\u{6f74}")),
+        (UTF16, b"\0m\0\xfc", Some("mü")),
+        (UTF16, b"\0m\0\0", Some("m")),
+        (UNIVERSAL, b"root", None),
+        (OCTETS, b"root", None),
+        (CONTEXT_SPECIFIC | UTF8, b"root", None),
+    ] {
+        let changed = patched(&certificate, b"\x0c\x04last", &[&[tag, 4], &bytes[..]].concat());
+        assert_eq!(tls::common_name(&changed.into()).as_deref(), expected, "{tag} {bytes:?}");
+    }
+}
+
+#[test]
+fn a_list_with_a_malformed_entry_is_not_taken_for_an_empty_one() {
+    let root = Holder::root("root");
+    let list = der(&root.revoke(&root.issue("client")), Kind::RevocationList);
+    assert_eq!(RevocationList::parse(&list).unwrap().serials.len(), 1);
+    assert!(RevocationList::parse(&patched(&list, b"200101", b"20xx01")).is_none());
+}
+
+#[tokio::test]
+async fn a_revoked_client_loses_its_open_connection_and_others_keep_theirs() {
+    let root = Holder::root("root");
+    let [stays, leaves] = ["stays", "leaves"].map(|name| root.issue(name));
+    let folder = Folder::new(&[&root]);
+    folder.write("revoked", root.revoke(&root.issue("nobody")));
+    let files =
+        [("cert", "cert"), ("key", "key"), ("trusted-ca", "trusted"), ("client-crl", "revoked")];
+    let options =
+        files.map(|(option, name)| format!("--{option}-file={}", folder.path(name).display()));
+    let mut cluster = Cluster::empty(1, &options.each_ref().map(String::as_str));
+    let url = cluster.url(0).to_string().replace("http", "https");
+    cluster.spawn(0, PROGRAM, &["--listen-client-urls", &url]);
+    cluster.log_with(0, "ready for clients").await;
+    let connect = async |holder: &Holder| {
+        let own = folder.write("client", holder.pem.clone() + &holder.key.serialize_pem());
+        let tls = tls::connector(&folder.path("expected"), Some((&own, &own))).unwrap();
+        Etcd(Client::connect(&url.parse().unwrap(), Some(tls)).await.unwrap())
+    };
+    let (of_stays, of_leaves) = (connect(&stays).await, connect(&leaves).await);
+    of_stays.range(get("a")).await.unwrap();
+    let mut watch = of_leaves.watch(all_from(0)).await.unwrap();
+
+    fs::rename(folder.write("next", root.revoke(&leaves)), folder.path("revoked")).unwrap();
+    cluster.log_with(0, "is closed: the certificate of \"leaves\" is revoked").await;
+    of_stays.put(put("a", "1")).await.unwrap();
+    watch.next::<WatchResponse>().await.unwrap_err();
 }
 
 /// Gives a certificate another algorithm, by replacing the last byte of its identifier.

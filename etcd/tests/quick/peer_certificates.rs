@@ -86,6 +86,72 @@ fn a_peer_needs_the_authority_an_allowed_name_and_its_address() {
     }
 }
 
+/// So does a member reach itself if its own name has the address 127.0.1.1, as at Debian.
+#[test]
+fn a_name_of_loopback_has_all_its_addresses() {
+    let folder = TempDir::new().unwrap();
+    let root = Holder::root("root");
+    let holder = root.issue_for("peer", &["localhost"]);
+    let member = certificates(&save(&folder, "own", &root.issue("own"), &[&root]));
+    member.expect(&["https://localhost:1".parse().unwrap()]);
+    member.look_up();
+    let chain = der(&holder.pem, Kind::Certificate);
+    let admits = |address| member.admits(&[&chain], IpAddr::from(address), true);
+    assert_eq!([[127, 0, 1, 1], [192, 0, 2, 1]].map(admits), [true, false]);
+}
+
+#[test]
+fn a_certificate_is_checked_even_if_the_member_has_the_same() {
+    let folder = TempDir::new().unwrap();
+    let root = Holder::root("root");
+    let revoked = root.issue("revoked");
+    fs::write(folder.path().join("crl"), root.revoke(&revoked)).unwrap();
+    let crl = format!("--peer-crl-file={}", folder.path().join("crl").display());
+    let expired = Holder::new("expired", Some(&root), |params| {
+        params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    });
+    for (holder, expected) in [
+        (root.issue("good"), true),
+        (revoked, false),
+        (expired, false),
+        (root.issue_for("elsewhere", &["192.0.2.1"]), false),
+        (Holder::new("untrusted", None, |_| ()), false),
+    ] {
+        let mut options = save(&folder, "own", &holder, &[&root]);
+        options.push(crl.clone());
+        let member = certificates(&options);
+        let chain = der(&holder.pem, Kind::Certificate);
+        let admits = |is_client| member.admits(&[&chain], IpAddr::from([127, 0, 0, 1]), is_client);
+        assert_eq!([true, false].map(admits), [expected; 2], "{}", holder.pem);
+    }
+}
+
+#[tokio::test]
+async fn a_revoked_peer_loses_its_open_connections_and_is_not_asked_over_tcp() {
+    let mut cluster = Cluster::empty(3, &[]).for_peers().with_https_for_peers();
+    let root = Holder::root("root");
+    let [stays, leaves] = ["stays", "leaves"].map(|name| root.issue(name));
+    fs::write(cluster.path("crl"), root.revoke(&root.issue("nobody"))).unwrap();
+    let mut options = save(&cluster.folder, "stays", &stays, &[&root]);
+    options.push(format!("--peer-crl-file={}", cluster.path("crl").display()));
+    for n in 0..2 {
+        cluster.run(n, &words(&options));
+    }
+    cluster.run(2, &words(&save(&cluster.folder, "leaves", &leaves, &[&root])));
+    let (etcd, revoked) = (cluster.client(0).await, cluster.client(2).await);
+    let url = cluster.peer_url(2).parse().unwrap();
+    ask::identify(&url, Some(&certificates(&options))).await.unwrap();
+
+    fs::write(cluster.path("next"), root.revoke(&leaves)).unwrap();
+    fs::rename(cluster.path("next"), cluster.path("crl")).unwrap();
+    let is_cut_off = async || revoked.status().await.ok().filter(|status| status.leader == 0);
+    eventually("the revoked member is cut off", is_cut_off).await;
+    eventually("the others serve", async || etcd.put(put("secret", "1")).await.ok()).await;
+    assert_eq!(revoked.range(get("secret")).await, Err(TIMEOUT));
+    let refused = ask::identify(&url, Some(&certificates(&options))).await;
+    assert_matches!(refused, Err(Failure::Stranger(why)) if why.contains("is revoked"));
+}
+
 #[tokio::test]
 async fn a_user_with_a_certificate_of_the_same_authority_gets_nothing_at_the_peer_port() {
     let mut cluster = Cluster::empty(1, &[CHEAP_PASSWORDS]).for_peers().with_https_for_peers();

@@ -56,6 +56,9 @@ pub(super) struct Connection {
     pub(super) phase: Phase,
     /// The key that the peer has proved. On the dialling side, it is known from the start.
     pub(super) key: Option<Key>,
+    /// The generation of the certificates at which the peer was last checked. It begins at zero, so a change during the
+    /// handshake is not missed.
+    checked: u64,
     /// The first connection id that the dialling side has chosen. Both sides know it, so it can break a tie.
     pub(super) rank: ConnectionId,
     pub(super) began: Instant,
@@ -92,6 +95,7 @@ impl Connection {
             quic,
             phase: Phase::Handshake,
             key,
+            checked: 0,
             rank,
             began: now,
             is_of_member: false,
@@ -214,6 +218,13 @@ impl Connection {
                 Event::HandshakeDataReady | Event::DatagramReceived | Event::DatagramsUnblocked => {
                 }
             }
+        }
+        if self.phase != Phase::Handshake
+            && self.key.is_some()
+            && !identities.still_admits(&self.quic, &mut self.checked)
+        {
+            // The owner drops a connection without a key, and its frames.
+            self.key = None;
         }
         frames.extend(of_streams.into_values());
         if !frames.is_empty() {

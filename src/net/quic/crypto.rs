@@ -143,6 +143,15 @@ impl Identities {
         self.key_with_public(chain.first()?)
     }
 
+    /// See [`X509::still_admits`]. A key is checked for each frame anyway.
+    pub(super) fn still_admits(
+        &self,
+        connection: &quinn_proto::Connection,
+        checked: &mut u64,
+    ) -> bool {
+        self.x509.as_ref().is_none_or(|x509| x509.still_admits(connection, checked))
+    }
+
     fn key_with_public(&self, public: &CertificateDer<'_>) -> Option<Key> {
         let has_public = |key: &Key| {
             self.pair(key, Side::Client).is_ok_and(|pair| pair.cert.first() == Some(public))

@@ -7,6 +7,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use quinn_proto::Connection;
 use quinn_proto::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -62,6 +63,20 @@ impl X509 {
         config.send_tls13_tickets = 0;
         config.alpn_protocols = vec![ALPN.to_vec()];
         config.try_into().map_err(io::Error::other)
+    }
+
+    /// Returns false if the peer of an established connection is no longer admitted. `checked` is the
+    /// [generation](Certificates::generation) of the last check.
+    pub(super) fn still_admits(&self, connection: &Connection, checked: &mut u64) -> bool {
+        let generation = self.certificates.generation();
+        if std::mem::replace(checked, generation) == generation {
+            return true;
+        }
+        let Some(identity) = connection.crypto_session().peer_identity() else { return false };
+        let Ok(chain) = identity.downcast::<Vec<CertificateDer<'static>>>() else { return false };
+        let chain: Vec<&[u8]> = chain.iter().map(|certificate| &**certificate).collect();
+        let address = connection.remote_address().ip().to_canonical();
+        self.certificates.admits(&chain, address, connection.side().is_server())
     }
 
     fn verifier(&self, peer: SocketAddr) -> Arc<Verifier> {
