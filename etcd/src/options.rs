@@ -98,6 +98,9 @@ pub struct Limits {
     /// The version of etcd that clients are told. Some demand a recent one, and some choose their features by it
     #[arg(long, value_name = "VERSION", env = "ETCD_ADVERTISE_VERSION", default_value = "3.5.33")]
     pub advertise_version: Version,
+    /// An empty value, or jwt without priv-key=, switches passwords and tokens off. With jwt, ttl= is the time of a token
+    #[arg(long, value_name = "TYPE", env = "ETCD_AUTH_TOKEN", default_value = "simple")]
+    auth_token: AuthToken,
     /// How long the token of a login lasts after its last use. 0 means 300
     #[arg(long, value_name = "SECONDS", env = "ETCD_AUTH_TOKEN_TTL", default_value_t = DEFAULT_TOKEN_TTL)]
     auth_token_ttl: u32,
@@ -111,13 +114,23 @@ pub struct Limits {
 
 /// In seconds.
 const DEFAULT_TOKEN_TTL: u32 = 300;
+/// The range of `--auth-token-ttl`.
+const MIN_TOKEN_TTL: Duration = Duration::from_secs(1);
+const MAX_TOKEN_TTL: Duration = Duration::from_secs(u32::MAX as u64);
 const DEFAULT_BCRYPT_COST: u32 = 10;
 
 impl Limits {
-    pub fn token_ttl(&self) -> Duration {
+    /// Returns `None` if this member takes neither passwords nor tokens.
+    pub fn token_ttl(&self) -> Option<Duration> {
         let seconds =
             if self.auth_token_ttl == 0 { DEFAULT_TOKEN_TTL } else { self.auth_token_ttl };
-        Duration::from_secs(seconds.into())
+        match self.auth_token {
+            AuthToken::Off => None,
+            AuthToken::Jwt { ttl: Some(ttl) } => Some(ttl),
+            AuthToken::Simple | AuthToken::Jwt { ttl: None } => {
+                Some(Duration::from_secs(seconds.into()))
+            }
+        }
     }
 
     /// As at etcd, a cost that bcrypt does not have stands for the default.
@@ -148,6 +161,38 @@ impl Limits {
     }
 }
 
+/// The tokens that etcd would give at a login.
+#[derive(Clone, Copy, Debug)]
+enum AuthToken {
+    Off,
+    Simple,
+    Jwt { ttl: Option<Duration> },
+}
+
+impl FromStr for AuthToken {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let value_of = |name| {
+            let mut pairs = text.split(',').filter_map(|pair| pair.split_once('='));
+            let (_, value) = pairs.rfind(|(key, value)| *key == name && !value.is_empty())?;
+            Some(value)
+        };
+        match text.split(',').next().unwrap_or_default() {
+            "" => Ok(AuthToken::Off),
+            "simple" => Ok(AuthToken::Simple),
+            // etcd cannot sign a token then.
+            "jwt" if value_of("priv-key").is_none() => Ok(AuthToken::Off),
+            "jwt" => {
+                let ttl = value_of("ttl").map(go::duration).transpose();
+                let ttl = ttl.map_err(|why| format!("its ttl is no time: {why}"))?;
+                Ok(AuthToken::Jwt { ttl: ttl.map(|ttl| ttl.clamp(MIN_TOKEN_TTL, MAX_TOKEN_TTL)) })
+            }
+            _ => Err("take simple, jwt with its options, or an empty value".into()),
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Mode {
     Periodic,
@@ -174,6 +219,11 @@ impl Options {
         }
         if self.limits.bcrypt_cost() != self.limits.bcrypt_cost {
             warnings.push("--bcrypt-cost has no effect: take a number from 4 to 31".into());
+        }
+        if matches!(self.limits.auth_token, AuthToken::Jwt { .. }) {
+            let idle = "the keys of --auth-token have no effect: only tokens from a login are valid. They are in the \
+                        log, so they work at each member, also after a restart";
+            warnings.push(idle.into());
         }
         if self.trusted_ca_file.is_some() {
             for url in self.urls().iter().filter(|url| !url.is_tls()) {

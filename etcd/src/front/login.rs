@@ -58,6 +58,10 @@ impl Front {
         if token.is_empty() {
             return Caller { user: certified_user.into(), ..default() };
         }
+        if self.limits.token_ttl().is_none() {
+            // No login gets an empty token, so the store refuses this one while users are enabled.
+            return Caller { token: digest_of(b""), ..default() };
+        }
         let token = digest_of(token.trim_prefix(b"Bearer "));
         let mut used = self.used_tokens.lock();
         if used.len() < MAX_TOKENS {
@@ -91,6 +95,7 @@ impl Front {
         let view = self.current().await?;
         // At exactly this error, etcd's clients go on without their password.
         require(view.auth.is_enabled, AUTH_NOT_ENABLED)?;
+        let ttl = self.limits.token_ttl().ok_or(AUTH_FAILED)?;
         let user = view.auth.user(&name).map_err(|_| AUTH_FAILED)?.clone();
         drop(view);
         require(user.has_password(), USER_WITHOUT_PASSWORD)?;
@@ -103,7 +108,7 @@ impl Front {
             digest: digest_of(token.as_bytes()),
             user: name,
             password_revision: user.password_revision,
-            ttl: self.limits.token_ttl().as_millis() as u64,
+            ttl: ttl.as_millis() as u64,
             expires: 0,
         };
         let change = AuthChange { log_in: Some(log_in), ..default() };
@@ -124,6 +129,12 @@ impl Front {
 
     /// Keeps the tokens that are in use from expiring.
     pub(super) async fn renew_tokens(&self) {
+        if self.limits.token_ttl().is_none() {
+            tracing::warn!(
+                "--auth-token switches passwords and all tokens off, also JWTs of other programs: a user needs a certificate"
+            );
+            return;
+        }
         loop {
             sleep(RENEWAL_INTERVAL).await;
             let used = std::mem::take(&mut *self.used_tokens.lock());

@@ -148,6 +148,12 @@ impl Reader<'_> {
         let Some((group, entry)) = table::entries().find(|(_, entry)| entry.name == flag) else {
             return self.on_unknown(&key, first);
         };
+        if flag == "auth-token"
+            && matches!(&first, Event::Scalar(text, style, ..) if is_null(text, *style))
+        {
+            // At etcd, null leaves the default, while an empty text switches passwords off.
+            return Ok(());
+        }
         let mut value = self.read_value(first)?;
         if matches!(entry.kind, Kind::Switch(_)) {
             // etcd reads YAML 1.1, which has more words for booleans than Go's flags.

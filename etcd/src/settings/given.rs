@@ -42,6 +42,11 @@ impl Given {
         self.origin == Origin::Flag
     }
 
+    /// Returns false for an empty value, which templates leave behind. But as at etcd, one switches passwords off.
+    pub fn counts(&self) -> bool {
+        !self.value.is_empty() || self.entry.name == "auth-token"
+    }
+
     /// Returns the name of the flag, the variable or the key. Messages never show a value, which may be a password.
     pub fn label(&self) -> String {
         match &self.origin {

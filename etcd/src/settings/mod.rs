@@ -102,7 +102,7 @@ impl Settings {
                 None => options.push(variable),
             }
         }
-        options.retain(|option| !option.value.is_empty());
+        options.retain(Given::counts);
         if let Some(place) = options.iter().rposition(|it| it.group.rule == Rule::ConfigFile) {
             let file = options.remove(place);
             options = settings.read_file(&file, &options)?;
@@ -122,7 +122,7 @@ impl Settings {
         let path = Path::new(&file.value);
         let mut contents = file::read(path)
             .map_err(|why| format!("{} {}: {why}", file.label(), path.display()))?;
-        contents.options.retain(|option| !option.value.is_empty());
+        contents.options.retain(Given::counts);
         self.warnings.extend(contents.warnings);
         let in_file = |name| contents.options.iter().find(|own| own.name() == name);
         // Version 0.1.3 ignored the file, so a member may have relied on the options that it now overrules.

@@ -120,6 +120,7 @@ pub const TABLE: &[Group] = &[
             text("max-concurrent-streams"),
             text("watch-progress-notify-interval"),
             text("experimental-watch-progress-notify-interval"),
+            text("auth-token"),
             text("auth-token-ttl"),
             text("bcrypt-cost"),
             // etcd lacks these two.
@@ -332,12 +333,6 @@ pub const TABLE: &[Group] = &[
             text("client-cert-file"),
             text("client-key-file"),
         ],
-    },
-    Group {
-        rule: Rule::Warn,
-        reason: "only tokens from a login are valid. They are in the log, so they work at each member, also after a \
-                 restart",
-        entries: &[unless("auth-token", &["simple"])],
     },
     Group {
         rule: Rule::Warn,

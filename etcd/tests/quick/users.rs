@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use synod_etcd::api::*;
 use synod_etcd::client::{Client, Stream};
 use synod_etcd::http::routes_in_grpc;
+use synod_etcd::settings::{Mode, Settings};
 use synod_etcd::tls;
 use synod_etcd::url::Url;
 use tokio::task::JoinSet;
@@ -224,6 +225,43 @@ async fn a_token_lasts_while_it_is_used_and_a_stream_outlasts_it() {
         eventually("a compaction", async || used.range(oldest.clone()).await.err()).await,
         COMPACTED
     );
+}
+
+#[test]
+fn auth_token_says_whether_there_are_tokens_and_for_how_long() {
+    let folder = tempfile::TempDir::new().unwrap();
+    let seconds = |flag: String| {
+        let mut settings = Settings::read(Mode::Node, vec![flag.into()], []).unwrap();
+        Some(settings.options().ok()?.limits.token_ttl().map(|ttl| ttl.as_secs()))
+    };
+    for (value, expected) in [
+        ("", Some(None)),
+        ("simple", Some(Some(300))),
+        ("jwt,pub-key=a,sign-method=RS256", Some(None)),
+        ("jwt,pub-key=a,priv-key=b", Some(Some(300))),
+        ("jwt,priv-key=b,ttl=10m", Some(Some(600))),
+        ("jwt,priv-key=b,ttl=soon", None),
+        ("other", None),
+    ] {
+        assert_eq!(seconds(format!("--auth-token={value}")), expected, "{value}");
+    }
+    let file = folder.path().join("etcd.yaml");
+    for (value, expected) in [("''", None), ("", Some(300))] {
+        fs::write(&file, format!("auth-token: {value}")).unwrap();
+        assert_eq!(seconds(format!("--config-file={}", file.display())), Some(expected), "{value}");
+    }
+}
+
+#[tokio::test]
+async fn a_member_without_tokens_takes_no_password_and_no_earlier_token() {
+    let mut cluster = Cluster::start(1, &[CHEAP_PASSWORDS]).await;
+    let root = cluster.client(0).await.enable_users().await;
+    cluster.run(0, &["--auth-token="]);
+    let anonymous = cluster.client(0).await;
+    assert_eq!(anonymous.log_in("root").await.err(), Some(AUTH_FAILED));
+    let root = anonymous.with_token(root.token());
+    assert_eq!(root.range(get("a")).await, Err(INVALID_TOKEN));
+    assert_eq!(root.put(put("a", "")).await, Err(INVALID_TOKEN));
 }
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
