@@ -315,8 +315,13 @@ impl Known {
         let machine = if version < 3 { None } else { Some(value("machine")?.to_owned()) };
         let joined = if in_words { false } else { value("joined")?.parse().ok()? };
         let peer = |line: &str| {
-            let mut words = line.strip_prefix("peer ")?.split(' ');
-            let (name, journal) = (words.next()?.to_owned(), words.next()?.parse().ok()?);
+            let line = line.strip_prefix("peer ")?;
+            // A program may have founded its cluster with a space in a name, which ends with a slash and the role.
+            let role = line.rfind('/').unwrap_or_default();
+            let (name, numbers) = line.split_at(role + line.get(role..)?.find(' ')?);
+            let name = name.to_owned();
+            let mut words = numbers.split(' ').skip(1);
+            let journal = words.next()?.parse().ok()?;
             let (incarnation, entry_count) = match in_words {
                 true => (0, 0),
                 false => {
