@@ -10,7 +10,8 @@
 //!
 //! - A new panic is **unresolved** until the peers have reported what they did with the command, or until [`TIMEOUT`]
 //!   has passed. Meanwhile the leader holds back its replies and its snapshots. The primary waits longer for a slow
-//!   peer that is about to reach the command.
+//!   peer that is about to reach the command. A leader never goes on while most leaders are silent: they may have
+//!   applied the command, and their state would then outlast its own.
 //! - A panic is **confirmed** if, when that wait ends, no peer has reported that it applied the command, and the
 //!   command has panicked on a majority of the leaders. Learners (leaders that cannot be elected) do not count for the
 //!   majority. Leaders record the confirmed panics in a file, and skip these commands after a restart, even if they
@@ -39,7 +40,9 @@ use crate::env::rate_limit::RateLimit;
 use crate::membership::party::Party;
 use crate::paxos::machine::{MOST_SKIPPED, Skipped};
 use crate::paxos::{Instance, Invariants, Message, Timer, holds};
-use crate::status::{BacklogReport, Panics, Report, StatusRequest, differs_in_words};
+use crate::status::{
+    BacklogReport, HealthState, Panics, Report, RoleFinding, StatusRequest, differs_in_words, topic,
+};
 use crate::storage::journal::identity::PANICS;
 
 /// How long a leader waits for its peers to report whether a command has panicked for them too. Without a timeout, one
@@ -113,6 +116,12 @@ impl PeerReports {
 
     fn has_reported(&self, peer: Party, at: Instance) -> bool {
         self.latest.get(&peer).is_some_and(|report| report.differs || report.end > at)
+    }
+
+    /// Returns true if most of the leaders that may become primary have not said what they did with the command at `at`.
+    fn is_majority_silent(&self, at: Instance, local: &Local<'_>) -> bool {
+        let is_silent = |it: &&Party| local.peers.contains(it) && !self.has_reported(**it, at);
+        2 * local.electable.iter().filter(is_silent).count() > local.electable.len()
     }
 
     /// Returns true if the command at `at`, which has panicked on this leader, is known to have panicked on a majority
@@ -401,14 +410,17 @@ impl Divergence {
         wrongly_skipped.chain(wrongly_applied).min()
     }
 
-    /// Stops waiting for the peers' reports on a local panic once all have arrived or the deadline has passed. If the
-    /// same command has panicked on a majority, records that every leader must skip the command.
+    /// Stops waiting for the peers' reports on a local panic once all have arrived or the deadline has passed, unless
+    /// most leaders are silent. If the same command has panicked on a majority, records that every leader must skip it.
     fn resolve_panics(&mut self, local: &Local<'_>, now: Instant) {
         let mut newly_confirmed = Vec::new();
         for (&at, panic) in &mut self.panics {
             let Some(deadline) = panic.deadline else { continue };
             if self.diverged_at.is_some() || self.confirmed.contains(&at) {
                 panic.deadline = None;
+                continue;
+            }
+            if self.reports.is_majority_silent(at, local) {
                 continue;
             }
             let awaited = self.reports.awaited(at, local.peers);
@@ -534,6 +546,19 @@ impl Divergence {
         } else {
             Soundness::Sound
         }
+    }
+
+    /// Returns a finding if a panic is unresolved beyond its deadline.
+    pub(super) fn finding(&self, view: View<'_>) -> Option<RoleFinding> {
+        let at = self.first_unresolved()?;
+        if view.now < self.panics.get(&at)?.deadline? + TIMEOUT {
+            return None;
+        }
+        let words = format!(
+            "holds its replies back: the command at instance {at} has panicked here, and most leaders have not said \
+             what they did with it. Start the members that are down, and look at the links to them"
+        );
+        Some(RoleFinding::new(topic::STATE, "in-doubt", HealthState::Degraded, words))
     }
 
     /// Returns when the host must wake up to compare panics with the peers; `None` unless a local panic awaits the

@@ -620,6 +620,7 @@ impl Services {
         let Some(leader) = &self.leader else { return findings };
         findings.extend(leader.digests.findings());
         findings.extend(leader.backlog.finding(view));
+        findings.extend(leader.divergence.as_ref().and_then(|it| it.finding(view)));
         if let Some(trouble) = leader.snapshots.trouble() {
             let words =
                 format!("{trouble}. It tries again. See whether its disk is full or failing");

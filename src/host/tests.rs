@@ -343,6 +343,28 @@ fn divergence_holds_the_reply_to_a_panic_until_the_other_leaders_have_panicked_t
     }
 }
 
+/// They may have applied the command, and one of them would be the next primary.
+#[test]
+fn divergence_tells_no_client_of_a_panic_while_most_leaders_are_silent() {
+    let mut bench = Bench::primary(Touchy::new(|_| true));
+    let mut divergence = Divergence::open(Box::new(Disk::default())).unwrap();
+    bench.step(Input::Message(client(), Message::Request(command(1))));
+    bench.step(Input::Timer(Timer::Propose));
+    let mut after = |millis: u64, divergence: &mut Divergence| {
+        bench.pass(millis);
+        divergence.poll(bench.core.view(), &mut bench.out);
+        let replies = bench.out.messages.iter().any(|(_, it)| matches!(it, Message::Reply { .. }));
+        (replies, divergence.finding(bench.core.view()).is_some())
+    };
+    assert_eq!(after(0, &mut divergence), (false, false));
+    assert_eq!(after(60_000, &mut divergence), (false, true));
+    let mut skipped = Skipped::default();
+    skipped.instances.insert(Instance(0));
+    let panics = Panics { skipped, end: Instance(1), finals: [].into(), differs: false };
+    divergence.hear(PEERS[0], panics);
+    assert_eq!(after(0, &mut divergence), (true, false));
+}
+
 #[test]
 fn divergence_waits_longer_only_for_a_slow_leader_that_is_about_to_reach_the_panic() {
     for (window, is_awaited) in [(5, true), (4, false)] {
@@ -355,6 +377,10 @@ fn divergence_waits_longer_only_for_a_slow_leader_that_is_about_to_reach_the_pan
             bench.step(Input::Timer(Timer::Propose));
             bench.step(Input::Timer(Timer::Apply));
         }
+        let mut skipped = Skipped::default();
+        skipped.instances.insert(Instance(9));
+        let panics = Panics { skipped, end: Instance(10), finals: [].into(), differs: false };
+        divergence.hear(PEERS[1], panics);
         let unresolved = Soundness::Unresolved(Instance(9));
         let mut is_unresolved_after = |millis: u64, applied: u64| {
             bench.pass(millis);
