@@ -50,6 +50,8 @@ pub struct Applied<'a, M> {
 /// The check covers the properties of the protocol, the properties that every state machine must have (see
 /// [`run`](Check::run)), and the properties that you add.
 ///
+/// It does not try all of a state machine: [`CheckReport::not_tried`] lists the rest.
+///
 /// The number of states grows steeply with each bound. It is best to begin with two clients that send one command each.
 ///
 /// ```
@@ -286,7 +288,19 @@ impl CheckReport {
         }
     }
 
-    /// True if no property fails.
+    /// Lists what the check does not try, so that no verdict covers it. The simulator, `synod::lab::Simulation`, has a
+    /// clock and elections.
+    pub fn not_tried(&self) -> &[&str] {
+        &[
+            "time: `Context::time` is zero for every command",
+            "`due`, `all_due` and `elected`: they are never called, so their commands are never applied",
+            "`query`: no client reads",
+            "`upgrade`: the machine has its newest version from the start",
+            "`assemble` and `digest`: only `restore` is compared with the machine",
+        ]
+    }
+
+    /// True if no property fails in what was tried. See [`not_tried`](Self::not_tried).
     pub fn holds(&self) -> bool {
         self.failures().next().is_none()
     }
@@ -321,7 +335,7 @@ impl fmt::Display for CheckReport {
                 CheckVerdict::Fails(run) => writeln!(f, "  FAILS  {name}:\n{run}")?,
             }
         }
-        Ok(())
+        self.not_tried().iter().try_for_each(|what| writeln!(f, "  not tried: {what}"))
     }
 }
 

@@ -91,6 +91,16 @@ fn a_sound_machine_holds_and_every_property_of_its_own_is_judged() {
 }
 
 #[test]
+fn a_report_that_holds_says_what_was_not_tried() {
+    let report = Check::of(account(Fault::None)).client(["-"]).without_retries().run().unwrap();
+    let text = report.to_string();
+    let lines: Vec<&str> = text.lines().filter(|line| line.contains("not tried")).collect();
+    for what in ["`Context::time` is zero", "`due`", "`elected`"] {
+        assert!(lines.iter().any(|line| line.contains(what)), "{what}: {text}");
+    }
+}
+
+#[test]
 fn a_machine_that_breaks_its_invariant_is_shown_with_the_run() {
     let report = check(Fault::Overdraws);
     let [(name, run)] = failures(&report)[..] else { panic!("{report}") };
