@@ -349,8 +349,13 @@ impl Census {
                     Some(role);
             }
         }
-        let config =
-            if epoch.number > 0 { self.config.at(&self.membership) } else { self.config.clone() };
+        // The configuration of a member that waits to join lists that member already.
+        let lists_others = self.config.parties().any(|(party, _)| self.role(party).is_none());
+        let config = if epoch.number > 0 || lists_others {
+            self.config.at(&self.membership)
+        } else {
+            self.config.clone()
+        };
         MemberList {
             epoch: epoch.number,
             begin: epoch.begin,

@@ -28,10 +28,11 @@ function asMember({ name, roles, lag }) {
 }
 
 /** @param {View} view */
-function drawView({ cluster, verdict, findings, members: rows, rates }) {
+function drawView({ cluster, own, verdict, findings, members: rows, rates }) {
   const members = rows.map(asMember);
   const primary = members.findIndex(({ stance }) => stance === 'primary');
   const isBusy = Boolean(rates && rates.commands_per_second + rates.reads_per_second > 0);
+  const isOutside = Boolean(own) && !rows.some(({ name }) => name === own);
   /** @type {Link[]} */
   const links = members.flatMap(({ stance }, place) => (primary < 0 || place === primary || stance === 'down' ? []
     : { ends: [primary, place], kind: isBusy ? 'busy' : 'plain' }));
@@ -45,7 +46,8 @@ function drawView({ cluster, verdict, findings, members: rows, rates }) {
       h('thead', {}, h('tr', {}, ['member', 'leader', 'acceptor', 'behind', 'last sync'].map((it) => h('th', { scope: 'col' }, it)))),
       h('tbody', {}, rows.map(({ name, roles, lag, sync_us: sync }) => h('tr', {}, h('th', { scope: 'row' }, name),
         [roles.leader ?? '–', roles.acceptor ?? '–', whole(lag), millis(sync && sync / 1000)].map((cell) => h('td', {}, cell)))))));
-  update('findings', ...findings.map(({ state, words }) => h('li', { class: state }, words)));
+  update('findings', ...findings.map(({ state, words }) => h('li', { class: state }, words)),
+    isOutside && h('li', {}, `${own} serves this page, and is no member of the cluster.`));
 }
 
 /**

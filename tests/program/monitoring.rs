@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use synod::lab::free_ports;
 
 use crate::browser::{Browser, PHONE, has_no_errors, has_one_scroll_area, text};
-use crate::common::{Cluster, Log, Member, wait_until};
+use crate::common::{CONFIG, Cluster, Log, Member, wait_until};
 
 fn get(port: u16, path: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
@@ -57,6 +57,41 @@ fn each_member_shows_the_cluster_with_rates_and_without_keys_or_values() {
     drop(members.pop());
     let silent = json!({ "leader": "no answer", "acceptor": "no answer" });
     wait_until("n3 is down", || (view(ports[0])["members"][2]["roles"] == silent).then_some(()));
+}
+
+#[test]
+fn the_page_of_a_member_that_waits_to_join_agrees_with_status() {
+    let (cluster, log) = (Cluster::new("joiner"), Log::new());
+    let mut members = cluster.start(&log);
+    cluster.put("k", "v");
+    let ports = free_ports(3).unwrap();
+    let mut command = cluster.node("n4");
+    command.args(["--join", "--metrics", &ports[2].to_string()]);
+    command.args(["--leader", &format!("127.0.0.1:{}", ports[0])]);
+    command.args(["--acceptor", &format!("127.0.0.1:{}", ports[1])]);
+    let _joiner = Member::spawn("n4", command, &log);
+    log.wait_for("metrics at");
+    drop(members.pop());
+    let quorum = |it: &Value| {
+        let mut findings = it["findings"].as_array()?.iter();
+        Some((it["verdict"].clone(), findings.find(|it| it["about"] == "quorum")?.clone()))
+    };
+    let status = wait_until("status misses n3", || {
+        let status =
+            crate::common::json(&cluster.synod(&["status", "--json", CONFIG[0], CONFIG[1]]));
+        quorum(&status).filter(|(verdict, quorum)| {
+            verdict == "degraded" && quorum["words"].to_string().contains("2 of 3")
+        })
+    });
+    let view = wait_until("the page agrees with status", || {
+        let view: Value = serde_json::from_str(&get(ports[2], "/page.json")).unwrap();
+        (quorum(&view)? == status).then_some(view)
+    });
+    assert_eq!(view["members"].as_array().unwrap().len(), 3);
+
+    let Some(mut page) = Browser::open("joiner-page", PHONE) else { return };
+    page.go(&format!("http://127.0.0.1:{}/", ports[2]));
+    page.wait("document.body.innerText.includes('n4 serves this page, and is no member')");
 }
 
 #[test]
