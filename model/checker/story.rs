@@ -1,5 +1,7 @@
 //! A story is a run as the explorer's page shows it, step by step. It is plain data, so any source of runs can make one.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 /// A run as the explorer's page shows it.
@@ -18,6 +20,9 @@ pub struct Story {
     /// The initial state, followed by each step with the state after the step.
     pub frames: Vec<Frame>,
     pub next: Vec<Choice>,
+    /// For the number of each message that the network can lose next, the code of that step.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub losses: BTreeMap<usize, String>,
     /// The number of steps that were left out: the first impossible step of the link, and all steps after it.
     pub left: usize,
     /// The first of the last steps, if these can repeat for ever without reaching a goal.
@@ -29,7 +34,7 @@ pub struct Story {
 pub struct Held {
     pub name: &'static str,
     pub kind: &'static str,
-    /// True if the property is part of the specification that is proved.
+    /// True if the property ties the code to a proof.
     pub proved: bool,
 }
 
@@ -62,7 +67,7 @@ pub struct Frame {
 
 #[derive(Debug, Serialize)]
 pub struct Message {
-    /// No other message in the network has this number at the same time.
+    /// No other message in the network has this number at the same time. A message that is sent again may keep it.
     pub number: usize,
     pub from: usize,
     pub to: usize,
@@ -114,6 +119,13 @@ impl Story {
         self.violations().next()
     }
 
+    /// Returns the properties that are violated in the last state.
+    pub fn violated_at_the_end(&self) -> impl Iterator<Item = &Held> {
+        let last = self.frames.last().into_iter().flat_map(|frame| &frame.verdicts);
+        let all = self.properties.iter().zip(last);
+        all.filter(|(_, verdict)| matches!(verdict, Verdict::Violated(_))).map(|(held, _)| held)
+    }
+
     /// Marks a property as violated in the last state. If the story does not list the property yet, the function adds
     /// the property.
     pub fn violate(&mut self, property: &'static str, words: String) {
@@ -130,6 +142,10 @@ impl Story {
 
     /// Marks a goal as missed, because the steps after the first `stem` can repeat for ever.
     pub fn miss_for_ever(&mut self, property: &'static str, stem: usize) {
+        if stem == self.steps() {
+            let words = "it has not happened, and nothing more has to happen";
+            return self.violate(property, words.to_owned());
+        }
         let first = stem + 1;
         self.cycle = Some(first);
         let words =

@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::{fs, io, thread};
 
-use clap::Parser;
+use clap::{ArgGroup, Parser};
 use num_bigint::BigUint;
 use stateright::Model;
 
@@ -41,6 +41,7 @@ use crate::web::hosts::{Hosts, host_name};
 /// property. The page also shows what `synod simulate`, `synod replay` and `synod prove` have found, and each of these
 /// commands prints how to open the page.
 #[derive(Debug, Parser)]
+#[command(group = ArgGroup::new("subject").args(["system", "mutant"]).multiple(true))]
 #[command(after_help = "Examples:
   synod explore                                  all systems and faults
   synod explore dueling
@@ -56,13 +57,14 @@ pub(crate) struct Args {
     /// Add this fault to the protocol.
     #[arg(long)]
     mutant: Option<String>,
-    /// Also check each step against the specification that is proved.
+    /// Also check each step against the specification that is proved, and against what the proof of progress assumes.
     #[arg(long, conflicts_with = "stateright")]
     refinement: bool,
     #[command(flatten)]
     story: StoryArgs,
-    /// Serve Stateright's own Explorer instead of the page of this command.
-    #[arg(long, requires = "system")]
+    /// Serve Stateright's own Explorer instead of the page of this command. It checks fewer properties, and the command
+    /// says which it leaves out.
+    #[arg(long, requires = "subject", conflicts_with_all = ["seed", "replay", "prove"])]
     stateright: bool,
     /// Write the page into this folder, so that it can be used without a server. The script `.ci/page` builds the
     /// page's engine, synod.wasm.
@@ -201,6 +203,11 @@ impl StoryArgs {
             return Ok(vec![Story {
                 system: "recordings".to_owned(),
                 about: "what members did that really ran".to_owned(),
+                legend: format!(
+                    "{}. A role records its steps only once others depend on them, and never its end. So a follower may be \
+                     'not recorded' while it runs, and each time is the latest at which the step can have happened",
+                    film.legend
+                ),
                 ..film
             }]);
         }
@@ -277,6 +284,13 @@ fn serve_mutant(
     bar.finish_and_clear();
     let Sought { bridge, run, trace, .. } = sought?;
     match &trace {
+        Some(trace) if property.kind.is_goal() => {
+            say(trace);
+            warn(format_args!(
+                "Stateright cannot check '{}': it only marks the state in which this violation begins",
+                property.name
+            ));
+        }
         Some(trace) => say(trace),
         None => {
             let (mutant, property) = (mutant.name, property.name);
@@ -289,6 +303,16 @@ fn serve_mutant(
     Ok(())
 }
 
+/// Says what `synod check` judges in a system, and Stateright's Explorer does not.
+fn not_in_stateright(system: &System, listed: &[&str]) -> String {
+    let goals = system.properties().filter(|it| !listed.contains(&it.name));
+    let goals: String = goals.map(|it| format!("'{}', ", it.name)).collect();
+    format!(
+        "Stateright does not check {goals}the other properties of progress, or refinement, so it proves nothing about \
+         them. Without --stateright, 'What can still go wrong?' searches for those too"
+    )
+}
+
 fn serve_stateright<R: Rulebook>(
     system: &'static System,
     model: Bridge<Node<R>, PropertyObserver>,
@@ -296,7 +320,9 @@ fn serve_stateright<R: Rulebook>(
     address: SocketAddr,
 ) {
     say(format_args!("http://{address}/#/steps{path}"));
-    warn("press 'Run to completion' there to have every property decided; end with Ctrl-C");
+    warn("press 'Run to completion' there to decide the properties that it lists; end with Ctrl-C");
+    let listed: Vec<&str> = model.properties().iter().map(|it| it.name).collect();
+    warn(not_in_stateright(system, &listed));
     if system.states > MANY {
         warn(format_args!(
             "'Run to completion' would not end: Stateright visits {} states one by one",

@@ -14,6 +14,7 @@
 //! | `position` | a position in a run, with the possible next steps |
 //! | `search`, `aim` | searches from a position, and what the page may search for |
 //! | `story`, `countermodel` | a run or a countermodel, step by step, as the page shows it |
+//! | `goal` | the verdicts on goals, and why a goal is out of reach |
 //! | `picture` | pictures of leaders, acceptors and clients |
 
 #[cfg(any(feature = "full", feature = "page"))]
@@ -21,6 +22,7 @@ pub mod aim;
 mod code;
 #[cfg(feature = "full")]
 mod countermodel;
+mod goal;
 #[cfg(any(feature = "full", feature = "page"))]
 pub mod live;
 mod picture;
@@ -34,11 +36,9 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use self::position::Position;
-use super::checker::engine::liveness::cycle_start;
 use super::checker::story::Story;
 use super::paxos::error::CheckError;
 use super::paxos::mutants::{Mutant, SOUND, mutant, mutants};
-use super::paxos::properties::Kind;
 use super::paxos::system::System;
 use super::paxos::systems::{LIVE, system};
 
@@ -78,20 +78,7 @@ impl Place {
     fn story(&self, refinement: bool) -> Result<Story, ExploreError> {
         let mut position = Position::of(self)?;
         let mut story = Story::of(&mut position, refinement)?;
-        for goal in self.system()?.properties().filter(|it| it.kind == Kind::Eventually) {
-            if !story.has_ever_reached(goal.name)
-                && let Some(stem) = cycle_start(&mut position.universe, &position.run)
-            {
-                story.miss_for_ever(goal.name, stem);
-            }
-        }
-        let stay = self.system()?.properties().filter(|it| it.kind == Kind::AlwaysReachable);
-        for property in stay {
-            if !Position::of(self)?.reaches(property)? {
-                let words = "from here on, nothing that may happen leads there";
-                story.violate(property.name, words.to_owned());
-            }
-        }
+        self.judge_goals(&mut position, &mut story)?;
         Ok(story)
     }
 

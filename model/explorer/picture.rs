@@ -89,6 +89,21 @@ impl Picture {
         Self::of_disk(&Storage::default())
     }
 
+    /// Creates the picture of an acceptor or a leader of which nothing is known. It is not shown as down.
+    pub fn not_recorded(is_acceptor: bool) -> Self {
+        const WORDS: &str = "not recorded";
+        if is_acceptor {
+            return Picture::Acceptor {
+                up: true,
+                promised: WORDS.to_owned(),
+                votes: Vec::new(),
+                trimmed: 0,
+            };
+        }
+        let (promises, chosen) = (Vec::new(), Vec::new());
+        Picture::Leader { up: true, stance: WORDS, ballot: None, promises, chosen, trimmed: 0 }
+    }
+
     pub fn no_leader() -> Self {
         let (up, stance, ballot) = (false, "down", None);
         let (promises, chosen, trimmed) = (Vec::new(), Vec::new(), 0);

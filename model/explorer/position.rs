@@ -3,17 +3,29 @@
 //! A link names each step by its [code](super::code), so it does not depend on the order in which the search found
 //! states. If the protocol has changed since a link was made, the run stops at the first step of the link that is
 //! no longer possible.
+//!
+//! The network of a system may deliver each message at any time, or never, so its states know no losses. But a link may
+//! have a step that loses a message. Nobody hears that message from then on, until it is sent again.
+
+use std::collections::BTreeSet;
 
 use rustc_hash::FxHashMap;
 
 use super::code::Spelling;
 use super::{ExploreError, Place};
+use crate::model::checker::engine::replay::Replay;
 use crate::model::checker::engine::run::{LocalConfiguration, Run, RunStep, cut, starts, stimuli};
-use crate::model::checker::engine::universe::{Event, Outcome, Stimulus, Universe};
+use crate::model::checker::engine::universe::{
+    Event, MessageId, Outcome, SetId, Stimulus, Universe,
+};
 use crate::model::paxos::error::CheckError;
+use crate::model::paxos::facts::Facts;
 use crate::model::paxos::mutants::Mutant;
-use crate::model::paxos::properties::{Property, property};
-use crate::model::paxos::system::System;
+use crate::model::paxos::progress;
+use crate::model::paxos::properties::Property;
+use crate::model::paxos::property_observer::{PropertyObserver, RunJudge};
+use crate::model::paxos::refinement::{STATES, steps_of};
+use crate::model::paxos::system::{Effort, System};
 use crate::paxos::{Members, Node};
 
 pub(super) struct Position {
@@ -21,12 +33,29 @@ pub(super) struct Position {
     pub fault: &'static Mutant,
     pub members: Members,
     pub universe: Universe<Node<&'static Mutant>>,
+    /// The steps of the actors, without the losses.
     pub run: Run,
+    pub losses: Vec<Loss>,
+    /// The messages that were lost, and not sent again since.
+    pub lost: BTreeSet<MessageId>,
     pub codes: Vec<String>,
     /// The number of steps that were left out: the first impossible step of the link, and all steps after it.
     pub left: usize,
     pub state: Vec<LocalConfiguration>,
     whole_codes: FxHashMap<(usize, Stimulus), String>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Loss {
+    /// The number of the actors' steps before the loss.
+    pub after: usize,
+    pub message: MessageId,
+}
+
+/// What a property has seen on the way to a position.
+pub(super) struct Past {
+    pub has_found: bool,
+    pub remembered: Facts,
 }
 
 pub(super) struct Possible {
@@ -36,6 +65,7 @@ pub(super) struct Possible {
     /// False if the step changes nothing.
     pub matters: bool,
     after: LocalConfiguration,
+    sent: SetId,
 }
 
 pub(super) fn codes(universe: &Universe<Node<&'static Mutant>>, run: &Run) -> Vec<String> {
@@ -48,8 +78,14 @@ pub(super) fn codes(universe: &Universe<Node<&'static Mutant>>, run: &Run) -> Ve
     starts.chain(steps).collect()
 }
 
+/// The code of a loss is this letter, followed by the code of the delivery.
+const LOSS: char = 'l';
+
+/// The code of a crash in an actor's start begins with this letter.
+pub(super) const START: char = 's';
+
 fn code_of_start(actor: usize, cut: usize) -> String {
-    format!("s{actor}x{cut}")
+    format!("{START}{actor}x{cut}")
 }
 
 impl Position {
@@ -63,6 +99,8 @@ impl Position {
             members,
             universe,
             run,
+            losses: Vec::new(),
+            lost: BTreeSet::new(),
             codes: Vec::new(),
             left: 0,
             state: Vec::new(),
@@ -81,7 +119,7 @@ impl Position {
         let mut position = Self::start(place.system()?, place.fault()?)?;
         let codes: Vec<&str> = place.codes().collect();
         for (done, code) in codes.iter().enumerate() {
-            if !position.begin_with(code) && !position.go(code) {
+            if !position.begin_with(code) && !position.lose(code) && !position.go(code) {
                 position.left = codes.len() - done;
                 break;
             }
@@ -92,17 +130,63 @@ impl Position {
 
     /// Returns the properties of the system, and that of the fault if it is one of progress.
     pub fn properties(&self) -> impl Iterator<Item = &'static Property> + use<> {
-        let of_fault = property(self.fault.property).filter(|it| it.is_of_progress());
+        let of_fault =
+            progress::properties_of(self.system).find(|it| it.name == self.fault.property);
         self.system.properties().chain(of_fault)
+    }
+
+    /// Returns the other properties that `synod check` judges: those of `--refinement` and of `--progress`. The latter
+    /// would take too long for the thousands of steps of the living cluster.
+    pub fn properties_of_proofs(&self) -> Vec<&'static Property> {
+        let mut all: Vec<_> = STATES.iter().chain(steps_of(self.system)).collect();
+        if self.system.effort != Effort::Never {
+            let of_progress = progress::properties_of(self.system);
+            all.extend(of_progress.filter(|it| it.name != self.fault.property));
+        }
+        all
+    }
+
+    pub fn past(&self, property: &'static Property) -> Result<Past, CheckError> {
+        let observer = PropertyObserver::new(property, &self.members, self.universe.actors());
+        let mut judge = RunJudge::new(observer);
+        let mut has_found = false;
+        Replay::new(&self.universe, &self.run, |replay, happened, _| {
+            has_found |= judge.judge(replay, happened.map(|(actor, ..)| actor)).is_found();
+        })?;
+        Ok(Past { has_found, remembered: judge.into_remembered() })
+    }
+
+    /// Returns the messages that the network can lose now, each with the code of that step.
+    pub fn losable(&self) -> impl Iterator<Item = (MessageId, String)> {
+        self.stimuli().into_iter().filter_map(|(actor, stimulus)| {
+            let Stimulus::Hear(message) = stimulus else { return None };
+            let delivery =
+                Spelling::Current.code(actor, &self.universe.describe(actor, stimulus), None);
+            Some((message, format!("{LOSS}{delivery}")))
+        })
+    }
+
+    /// Loses a message, if this code stands for a loss that is possible. Returns false otherwise.
+    fn lose(&mut self, code: &str) -> bool {
+        if !code.starts_with(LOSS) {
+            return false;
+        }
+        let Some((message, code)) = self.losable().find(|(_, other)| other == code) else {
+            return false;
+        };
+        self.losses.push(Loss { after: self.run.steps.len(), message });
+        self.lost.insert(message);
+        self.codes.push(code);
+        true
     }
 
     /// If this code stands for a crash during an actor's start, the function applies the crash and returns true. The
     /// function returns false if the code stands for something else, or if the crash is not possible.
     fn begin_with(&mut self, code: &str) -> bool {
-        let numbers = code.strip_prefix('s').and_then(|rest| rest.split_once('x'));
+        let numbers = code.strip_prefix(START).and_then(|rest| rest.split_once('x'));
         let meant = numbers.and_then(|(actor, cut)| actor.parse().ok().zip(cut.parse().ok()));
-        let Some((actor, cut)) = meant.filter(|_| self.run.steps.is_empty()) else { return false };
-        self.crash_in_start(actor, cut)
+        let Some((actor, cut)) = meant else { return false };
+        self.run.steps.is_empty() && self.losses.is_empty() && self.crash_in_start(actor, cut)
     }
 
     fn crash_in_start(&mut self, actor: usize, cut: usize) -> bool {
@@ -148,6 +232,7 @@ impl Position {
         if let Some(state) = self.state.get_mut(next.step.actor) {
             *state = next.after;
         }
+        self.lost.retain(|message| !self.universe.members(next.sent).contains(message));
         self.run.steps.push(next.step);
         self.codes.push(next.code);
     }
@@ -162,7 +247,9 @@ impl Position {
         let of = |actor| {
             stimuli(&self.universe, self.state.iter(), actor).into_iter().map(move |it| (actor, it))
         };
-        (0..self.state.len()).flat_map(of).collect()
+        let is_lost =
+            |it: &Stimulus| matches!(it, Stimulus::Hear(message) if self.lost.contains(message));
+        (0..self.state.len()).flat_map(of).filter(|(_, it)| !is_lost(it)).collect()
     }
 
     pub fn possible(&mut self) -> Vec<Possible> {
@@ -183,9 +270,12 @@ impl Position {
             let after = own.follow(&mut self.universe, outcome.core, outcome.sent);
             let (cut, event) =
                 (cut(place, outcomes.len()), self.universe.describe(actor, stimulus));
-            let (step, matters) = (RunStep { actor, stimulus, cut }, after != own);
+            let step = RunStep { actor, stimulus, cut };
+            let resends =
+                self.universe.members(outcome.sent).iter().any(|it| self.lost.contains(it));
+            let matters = after != own || resends;
             let code = Spelling::Current.code(actor, &event, cut);
-            all.push(Possible { code, step, event, matters, after });
+            all.push(Possible { code, step, event, matters, after, sent: outcome.sent });
         }
         all
     }
@@ -198,8 +288,12 @@ impl Position {
         }
         let mut starts = Vec::new();
         for own in self.state.clone() {
-            let sent = own.sent.iter().fold(0, |all, more| self.universe.union(all, *more));
-            starts.push(Outcome { core: own.core, sent });
+            let sets = own.sent.iter().flat_map(|set| self.universe.members(*set));
+            let mut sent: Vec<MessageId> = sets.copied().collect();
+            for message in sent.iter_mut().filter(|it| self.lost.contains(it)) {
+                *message = self.universe.lost(*message);
+            }
+            starts.push(Outcome { core: own.core, sent: self.universe.set(sent) });
         }
         self.universe.begin_with(starts.into_iter());
     }

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use super::aim::Aim;
 use super::live::{Film, Visit};
-use super::position::Position;
 use super::search::Found;
 use super::{ExploreError, Place};
 use crate::model::checker::story::Story;
@@ -24,7 +23,8 @@ pub enum Question {
         /// The place up to which to show the run.
         #[serde(flatten)]
         at: Place,
-        /// True if the run must also be checked against the proved specification.
+        /// True if the run must also be checked against the proved specification, and against what the proof of
+        /// progress assumes.
         #[serde(default)]
         refinement: bool,
     },
@@ -65,11 +65,6 @@ impl Place {
         parts.extend((!run.is_empty()).then(|| "step=0".to_owned()));
         parts.extend(refinement.then(|| "proof=1".to_owned()));
         if parts.is_empty() { String::new() } else { format!("#{}", parts.join("&")) }
-    }
-
-    /// Searches for a shortest run from this place to the aim of the search.
-    pub fn search(&self, aim: &Aim) -> Result<Found, ExploreError> {
-        Position::of(self)?.search(aim)
     }
 }
 

@@ -5,75 +5,37 @@ use stateright::actor::Id;
 use super::position::{Position, Possible};
 use crate::model::checker::engine::observe::Judged;
 use crate::model::checker::engine::replay::{Replay, Sent};
-use crate::model::checker::engine::universe::Event;
+use crate::model::checker::engine::universe::{Event, MessageId};
 use crate::model::checker::story::{Cell, Choice, Frame, Held, Message, Picture, Story, Verdict};
 use crate::model::paxos::error::CheckError;
 use crate::model::paxos::findings::chosen;
 use crate::model::paxos::mutants::Mutant;
 use crate::model::paxos::properties::{Kind, Property};
 use crate::model::paxos::property_observer::{PropertyObserver, RunJudge};
-use crate::model::paxos::refinement::{EXPLAINED, STATES, steps_of};
+use crate::model::paxos::refinement::EXPLAINED;
 use crate::model::paxos::system::Bounds;
 use crate::model::paxos::trace::{event_in_words, saved_since, step_in_words};
 use crate::paxos::Node;
 
 type Actor = Node<&'static Mutant>;
 
-/// Returns the properties that a story judges, each with true if it is one of the specification.
-fn properties(at: &Position, refinement: bool) -> Vec<(&'static Property, bool)> {
-    let of_proof = STATES.iter().chain(steps_of(at.system)).filter(|_| refinement);
-    at.properties().map(|p| (p, false)).chain(of_proof.map(|p| (p, true))).collect()
+/// Returns the properties that a story judges, each with true if it is one of the proofs.
+fn properties(at: &Position, with_proofs: bool) -> Vec<(&'static Property, bool)> {
+    let of_proofs = if with_proofs { at.properties_of_proofs() } else { Vec::new() };
+    at.properties().map(|p| (p, false)).chain(of_proofs.into_iter().map(|p| (p, true))).collect()
 }
 
 impl Story {
-    pub(super) fn of(at: &mut Position, refinement: bool) -> Result<Self, CheckError> {
+    pub(super) fn of(at: &mut Position, with_proofs: bool) -> Result<Self, CheckError> {
         let possible = at.possible();
-        let held = properties(at, refinement);
-        let Position { system, fault, members, universe, run, codes, left, .. } = at;
-        let judge =
-            |property| RunJudge::new(PropertyObserver::new(property, members, universe.actors()));
-        let mut judges: Vec<_> = held.iter().map(|(property, _)| judge(property)).collect();
-        let mut explains = judge(&EXPLAINED);
-        let (mut frames, mut sent) = (Vec::new(), Vec::new());
+        let held = properties(at, with_proofs);
+        let (frames, sent) = frames(at, &held)?;
+        let Position { system, fault, universe, left, .. } = &*at;
         let bounds = &system.bounds;
-        let mut on_disk = vec![None; universe.actors().len()];
-        let in_start = codes.len().saturating_sub(run.steps.len());
-        Replay::new(universe, run, |replay, happened, before| {
-            let saved = saved_since(bounds, &mut on_disk, replay);
-            let actor = happened.as_ref().map(|(actor, ..)| *actor);
-            let judged = judges.iter_mut().map(|judge| judge.judge(replay, actor));
-            let verdicts = held.iter().zip(judged).map(|((p, _), judged)| {
-                let left_out = system.left_out.iter().find(|out| out.property == p.name);
-                Verdict::of(p, judged, left_out.map(|out| out.why))
-            });
-            let explained = explains.judge(replay, actor).found().unwrap_or_default();
-            let nodes = universe.actors().iter().zip(&replay.actors);
-            let pictures =
-                nodes.map(|(node, it)| Picture::of(node.role(), it.state.as_ref(), it.storage()));
-            let code = frames.len().checked_sub(1).and_then(|step| codes.get(in_start + step));
-            frames.push(Frame {
-                at: None,
-                code: code.cloned().unwrap_or_default(),
-                event: happened
-                    .as_ref()
-                    .map_or_else(String::new, |step| step_in_words(bounds, step, false)),
-                actor,
-                heard: happened.as_ref().and_then(|(to, event, _)| heard(&replay.sent, *to, event)),
-                down: actor
-                    .is_some_and(|a| replay.actors.get(a).is_some_and(|a| a.state.is_none())),
-                saved,
-                sent: messages(&replay.sent, before),
-                gone: Vec::new(),
-                actors: pictures.collect(),
-                chosen: chosen(members, explains.facts()).iter().map(Cell::of_choice).collect(),
-                verdicts: verdicts.collect(),
-                explained: explained.lines().map(str::to_owned).collect(),
-            });
-            sent.clone_from(&replay.sent);
-        })?;
         // Users may deliver a message to see that it is ignored.
         let next =
             possible.iter().filter(|next| next.matters || matches!(next.event, Event::Hear(..)));
+        let numbered = |(message, code)| Some((number(at, &sent, message)?, code));
         Ok(Story {
             system: system.name.to_owned(),
             about: system.about.to_owned(),
@@ -84,10 +46,72 @@ impl Story {
             properties: held.iter().map(|(p, proved)| Held::of(p, *proved)).collect(),
             frames,
             next: next.map(|next| Choice::of(next, bounds, &sent)).collect(),
+            losses: at.losable().filter_map(numbered).collect(),
             left: *left,
             cycle: None,
         })
     }
+}
+
+/// Replays the run to a position. Returns its frames, and all messages in the order of their numbers.
+fn frames(
+    at: &Position,
+    held: &[(&'static Property, bool)],
+) -> Result<(Vec<Frame>, Vec<Sent<Actor>>), CheckError> {
+    let Position { system, members, universe, run, losses, codes, .. } = at;
+    let judge =
+        |property| RunJudge::new(PropertyObserver::new(property, members, universe.actors()));
+    let mut judges: Vec<_> = held.iter().map(|(property, _)| judge(property)).collect();
+    let mut explains = judge(&EXPLAINED);
+    let mut state = |replay: &Replay<'_, Actor>, actor| {
+        let judged = judges.iter_mut().map(|judge| judge.judge(replay, actor));
+        let verdicts = held.iter().zip(judged).map(|((p, _), judged)| {
+            let left_out = system.left_out.iter().find(|out| out.property == p.name);
+            Verdict::of(p, judged, left_out.map(|out| out.why))
+        });
+        let explained = explains.judge(replay, actor).found().unwrap_or_default();
+        let nodes = universe.actors().iter().zip(&replay.actors);
+        let pictures =
+            nodes.map(|(node, it)| Picture::of(node.role(), it.state.as_ref(), it.storage()));
+        Frame {
+            actor,
+            down: actor.is_some_and(|a| replay.actors.get(a).is_some_and(|a| a.state.is_none())),
+            actors: pictures.collect(),
+            chosen: chosen(members, explains.facts()).iter().map(Cell::of_choice).collect(),
+            verdicts: verdicts.collect(),
+            explained: explained.lines().map(str::to_owned).collect(),
+            ..Frame::default()
+        }
+    };
+    let bounds = &system.bounds;
+    let mut frames = Vec::new();
+    let mut on_disk = vec![None; universe.actors().len()];
+    let mut steps = 0;
+    let end = Replay::new(universe, run, |replay, happened, sent| {
+        let step = happened.as_ref();
+        frames.push(Frame {
+            event: step.map_or_else(String::new, |step| step_in_words(bounds, step, false)),
+            heard: step.and_then(|(to, event, _)| heard(&replay.sent, *to, event)),
+            saved: saved_since(bounds, &mut on_disk, replay),
+            sent: messages(&replay.sent, sent),
+            ..state(replay, step.map(|(actor, ..)| *actor))
+        });
+        for loss in losses.iter().filter(|loss| loss.after == steps) {
+            let (from, to, text) = universe.message(loss.message);
+            let [from, to] = [from, to].map(|actor| bounds.name(Id::from(actor)));
+            frames.push(Frame {
+                event: format!("lost on its way from {from} to {to}: {text}"),
+                gone: number(at, &replay.sent, loss.message).into_iter().collect(),
+                ..state(replay, None)
+            });
+        }
+        steps += 1;
+    })?;
+    // The first codes may be those of crashes in the start, which have no frames.
+    for (frame, code) in frames.iter_mut().skip(1).rev().zip(codes.iter().rev()) {
+        frame.code.clone_from(code);
+    }
+    Ok((frames, end.sent))
 }
 
 impl Choice {
@@ -107,7 +131,8 @@ impl Choice {
 
 impl Held {
     pub fn of(property: &Property, proved: bool) -> Self {
-        Held { name: property.name, kind: property.kind.name(), proved }
+        let kind = if property.is_of_progress() { "probe" } else { property.kind.name() };
+        Held { name: property.name, kind, proved }
     }
 }
 
@@ -132,12 +157,15 @@ fn heard(sent: &[Sent<Actor>], to: usize, event: &Event<Actor>) -> Option<usize>
     sent.iter().position(|(f, t, other)| (*f, *t) == (usize::from(*from), to) && other == text)
 }
 
-fn messages(sent: &[Sent<Actor>], before: usize) -> Vec<Message> {
-    let message = |(number, (from, to, text)): (usize, &Sent<Actor>)| Message {
-        number,
-        from: *from,
-        to: *to,
-        words: text.to_string(),
+fn number(at: &Position, sent: &[Sent<Actor>], message: MessageId) -> Option<usize> {
+    let meant = at.universe.message(message);
+    sent.iter().position(|(from, to, text)| (*from, *to, text) == meant)
+}
+
+fn messages(all: &[Sent<Actor>], numbers: &[usize]) -> Vec<Message> {
+    let message = |&number: &usize| {
+        let (from, to, text) = all.get(number)?;
+        Some(Message { number, from: *from, to: *to, words: text.to_string() })
     };
-    sent.iter().enumerate().skip(before).map(message).collect()
+    numbers.iter().filter_map(message).collect()
 }

@@ -254,18 +254,13 @@ fn acceptors<R: Rulebook>(universe: &Universe<Node<R>>) -> Vec<usize> {
     nodes.filter(|(_, node)| matches!(node.role(), Role::Acceptor(_))).map(|(i, _)| i).collect()
 }
 
-/// Creates the monitors that judge a property on a whole decision diagram. Usually a single monitor judges the whole
-/// diagram. If the property judges proposals one by one, each ballot and instance has its own monitor.
 fn watches<R: Rulebook>(
     system: &System,
     property: &'static Property,
     members: &Members,
     universe: &Universe<Node<R>>,
 ) -> Vec<Monitor<Node<R>, PropertyObserver>> {
-    let observer = || PropertyObserver::new(property, members, universe.actors());
-    if !property.one_by_one {
-        return vec![Monitor::new(observer().up_to_symmetry(&system.bounds))];
-    }
-    let places = system.bounds.places().into_iter();
-    places.map(|place| Monitor::new(observer().at(place))).collect()
+    let observers =
+        PropertyObserver::for_diagrams(property, &system.bounds, members, universe.actors());
+    observers.into_iter().map(|it| Monitor::new(it.up_to_symmetry(&system.bounds))).collect()
 }

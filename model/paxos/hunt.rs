@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use num_bigint::BigUint;
-use stateright::{Expectation, HasDiscoveries, Model};
+use stateright::{Expectation, Model};
 
 use super::acceptor_symmetry::symmetry_for;
 use super::backend::Backend;
 use super::error::CheckError;
+use super::facts::Facts;
 use super::properties::{Kind, Property};
 use super::property_observer::{PropertyObserver, watch};
 use super::refinement::{STATES, STEPS, steps_of};
@@ -48,7 +49,7 @@ impl Hunt {
 /// first run that it finds.
 ///
 /// For some kinds of properties, the search method is the same for every back end:
-/// - [`Kind::AlwaysWithHistory`] is judged by Stateright's search through the engine's states.
+/// - [`Kind::AlwaysWithHistory`] is judged state by state, on states that hold what is remembered.
 /// - [`Kind::Eventually`] is judged on the graph of fair runs.
 /// - [`Kind::AlwaysReachable`] is judged with decision diagrams. Stock Stateright is an exception, because it has its
 ///   own search for this kind of property.
@@ -85,7 +86,8 @@ pub struct Sought<R: Rulebook> {
 }
 
 /// Searches like [`hunt`], but always uses the checking engine. The function also returns the run that it has found.
-/// The returned Stateright model has all properties of the system that Stateright can judge.
+/// The returned Stateright model has all properties of the system that Stateright can judge. It also has the property that
+/// was sought, unless Stateright cannot judge that and no run violates it.
 pub fn search<R: Rulebook>(
     system: &'static System,
     rulebook: &R,
@@ -95,21 +97,25 @@ pub fn search<R: Rulebook>(
     progress: &dyn Fn(&BigUint),
 ) -> Result<Sought<R>, CheckError> {
     let (universe, members) = system.universe(rulebook, machine)?;
-    let sought = search_in((system, universe, &members), property, backend, progress)?;
+    let sought = search_in((system, universe, &members), property, None, backend, progress)?;
     let in_words = |run| {
         let words = |u: &_| Trace::of_lasso(system, u, &members, run, &sought.cycle, property);
         sought.bridge.with_universe(words)
     };
     let trace = sought.run.as_ref().map(in_words).transpose()?;
-    hold_to_all(system, &members, &sought.bridge)?;
+    hold_to_all(system.properties().chain([property]), &members, &sought.bridge)?;
+    if let (true, Some(run)) = (property.kind.is_goal(), &sought.run) {
+        sought.bridge.refute(property.name, run)?;
+    }
     Ok(Sought { trace, ..sought })
 }
 
 /// Searches the universe of a system, starting from the initial states of its actors. The result does not describe the
-/// run in words yet.
+/// run in words yet. If a run has led to these states, `past` has what the property remembers of it.
 pub(crate) fn search_in<R: Rulebook>(
     (system, mut universe, members): (&'static System, Universe<Node<R>>, &Members),
     property: &'static Property,
+    past: Option<Facts>,
     backend: Backend,
     progress: &dyn Fn(&BigUint),
 ) -> Result<Sought<R>, CheckError> {
@@ -120,7 +126,11 @@ pub(crate) fn search_in<R: Rulebook>(
     if property.kind == Kind::AlwaysWithHistory {
         let bridge = bridge(system, universe);
         bridge.hold_to(Expectation::Always, property.name, look)?;
-        let (run, states) = throughout(&bridge, property, progress)?;
+        if let Some(past) = past {
+            bridge.remember(past);
+        }
+        let (run, states) = bridge.first_violation(|n| progress(&n.into()))?;
+        let states = states.into();
         let looked = bridge.looked(property.name);
         return Ok(Sought { bridge, run, cycle: Vec::new(), trace: None, states, looked });
     }
@@ -148,7 +158,7 @@ pub fn explorable<R: Rulebook>(
 ) -> Result<Bridge<Node<R>, PropertyObserver>, CheckError> {
     let (universe, members) = system.universe(rulebook, machine)?;
     let bridge = bridge(system, universe);
-    hold_to_all(system, &members, &bridge)?;
+    hold_to_all(system.properties(), &members, &bridge)?;
     Ok(bridge)
 }
 
@@ -160,12 +170,15 @@ fn bridge<R: Rulebook>(
 }
 
 fn hold_to_all<R: Rulebook>(
-    system: &'static System,
+    properties: impl Iterator<Item = &'static Property>,
     members: &Members,
     bridge: &Bridge<Node<R>, PropertyObserver>,
 ) -> Result<(), CheckError> {
-    let held: BTreeSet<_> = bridge.properties().into_iter().map(|p| p.name).collect();
-    for property in system.properties().filter(|property| !held.contains(property.name)) {
+    let mut held: BTreeSet<_> = bridge.properties().into_iter().map(|p| p.name).collect();
+    for property in properties {
+        if !held.insert(property.name) {
+            continue;
+        }
         let expectation = match property.kind {
             Kind::Always | Kind::AlwaysWithHistory => Expectation::Always,
             Kind::Sometimes => Expectation::Sometimes,
@@ -215,22 +228,6 @@ fn symbolic<R: Rulebook>(
         symbolic.shortest(watch, &mut count)?
     };
     Ok((run, states))
-}
-
-fn throughout<R: Rulebook>(
-    bridge: &Bridge<Node<R>, PropertyObserver>,
-    property: &'static Property,
-    progress: &dyn Fn(&BigUint),
-) -> Found {
-    let finished =
-        stock::breadth_first(bridge.clone(), HasDiscoveries::Any, |n| progress(&n.into()))
-            .ok_or(CheckError::Unfinished(property.name))?;
-    bridge.healthy()?;
-    let run = finished.runs.get(property.name).map(|path| bridge.run(path.clone())).transpose()?;
-    if run.is_none() && !finished.complete {
-        return Err(CheckError::Unfinished(property.name));
-    }
-    Ok((run, finished.unique_states.into()))
 }
 
 /// The first state or step that the specification does not allow, and the property that this state or step violates.

@@ -44,6 +44,11 @@ pub enum Kind {
 }
 
 impl Kind {
+    /// Returns true if a finding is a goal, so that only the runs from a state can show a violation.
+    pub fn is_goal(self) -> bool {
+        matches!(self, Kind::AlwaysReachable | Kind::Eventually)
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Kind::Always => "always",

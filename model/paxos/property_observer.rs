@@ -48,6 +48,21 @@ impl PropertyObserver {
         PropertyObserver { property, members, roles, insists, place, unbounded, is_symmetric }
     }
 
+    /// Creates the observers that judge a property on a whole decision diagram. That is usually one. If the property
+    /// judges proposals one by one, each ballot and instance has its own.
+    pub fn for_diagrams<R: Rulebook>(
+        property: &'static Property,
+        bounds: &Bounds,
+        members: &Members,
+        nodes: &[Node<R>],
+    ) -> Vec<Self> {
+        let whole = || Self::new(property, members, nodes);
+        if !property.one_by_one {
+            return vec![whole()];
+        }
+        bounds.places().into_iter().map(|place| whole().at(place)).collect()
+    }
+
     /// Lets the observer skip states that differ from others only in the names of acceptors, if the system allows that.
     pub fn up_to_symmetry(self, bounds: &Bounds) -> Self {
         PropertyObserver { is_symmetric: AcceptorSymmetry::acceptors(bounds).is_some(), ..self }
@@ -165,6 +180,10 @@ impl RunJudge {
 
     pub fn facts(&self) -> &Facts {
         &self.facts
+    }
+
+    pub fn into_remembered(self) -> Facts {
+        self.remembered
     }
 
     /// Judges the current state of a replay, or its last step if the property judges steps. The argument `actor` is the

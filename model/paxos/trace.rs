@@ -19,7 +19,6 @@ use crate::paxos::{Members, Message, Node, Rulebook, Storage, Timer};
 pub struct TraceStep {
     pub event: String,
     pub saved: Vec<String>,
-    /// The messages that the actor sent for the first time in this step.
     pub sent: Vec<String>,
 }
 
@@ -49,10 +48,11 @@ impl Trace {
         let (mut found, mut heard) = (None, HashSet::new());
         let (mut start, mut steps) = (Vec::new(), Vec::new());
         let mut on_disk: Vec<Option<Storage>> = vec![None; universe.actors().len()];
-        Replay::new(universe, run, |replay, happened, before| {
+        Replay::new(universe, run, |replay, happened, sent| {
             let saved = saved_since(bounds, &mut on_disk, replay);
             found = judge.judge(replay, happened.as_ref().map(|(actor, ..)| *actor)).found();
-            let sent = in_words(bounds, replay.sent.get(before..).unwrap_or_default());
+            let sent: Vec<_> = sent.iter().filter_map(|at| replay.sent.get(*at)).cloned().collect();
+            let sent = in_words(bounds, &sent);
             let Some(step) = happened else {
                 start = [saved, sent].concat();
                 return;

@@ -283,6 +283,10 @@ impl Replay {
             let timing = config.timing.clone();
             Ok((party, Node::with_rulebook(role, Saving::Changes, timing, ActiveRules::default())))
         };
+        let mut tracer = Tracer::new(level, config)?;
+        for (party, _) in config.parties() {
+            tracer.lose_sight_of(party);
+        }
         Ok(Replay {
             tapes: config.parties().map(tape).collect(),
             folders: folders.to_vec(),
@@ -291,7 +295,7 @@ impl Replay {
             playing: BTreeMap::new(),
             checker: EpochChecker::new(config.roster()?, &Past::default()),
             sent: Sent::default(),
-            tracer: Tracer::new(level, config)?,
+            tracer,
             level,
             replayed: Replayed::default(),
             failure: None,
@@ -474,6 +478,7 @@ impl Replay {
             }
             (RecordedInput::Full, state) => {
                 (*state, playing.before) = (None, None);
+                self.tracer.lose_sight_of(party);
                 return Ok(None);
             }
             (

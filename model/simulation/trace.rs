@@ -19,14 +19,17 @@ use crate::model::checker::story;
 use crate::model::checker::story::{Cell, Frame, Held, Picture, Story, Verdict};
 use crate::model::paxos::facts::{Fact, Facts};
 use crate::model::paxos::findings::chosen;
-use crate::paxos::{Instance, Members, MembersError, Message, Record, Vote};
+use crate::paxos::{Instance, Members, MembersError, Message, Record};
 
 #[derive(Debug)]
 pub(super) enum Tracer {
     Silent,
-    Words(VecDeque<String>, usize),
+    Words(VecDeque<Line>, usize),
     Story(Box<StoryBuilder>),
 }
+
+/// What has happened, and when.
+type Line = (Duration, String);
 
 impl Tracer {
     pub(super) fn new(level: TraceLevel, config: &ClusterConfig) -> Result<Self, MembersError> {
@@ -37,10 +40,17 @@ impl Tracer {
         })
     }
 
+    /// Notes that no recording tells what a role does from now on, until its next step. It may well be running.
+    pub(super) fn lose_sight_of(&mut self, role: Party) {
+        if let Tracer::Story(story) = self {
+            story.lose_sight_of(role);
+        }
+    }
+
     pub(super) fn event(&mut self, at: Duration, words: impl FnOnce() -> String) {
         match self {
             Tracer::Silent => {}
-            Tracer::Words(lines, most) => add(lines, *most, [line(at, &words())]),
+            Tracer::Words(lines, most) => add(lines, *most, [(at, words())]),
             Tracer::Story(story) => story.happen(at, &words()),
         }
     }
@@ -50,7 +60,7 @@ impl Tracer {
             Tracer::Silent => {}
             Tracer::Words(lines, most) => {
                 let words = step.traced.as_ref().map(|told| told.lines(&member()));
-                add(lines, *most, words.iter().flatten().map(|words| line(at, words)));
+                add(lines, *most, words.into_iter().flatten().map(|words| (at, words)));
             }
             Tracer::Story(story) => story.step(at, step),
         }
@@ -65,13 +75,30 @@ impl Tracer {
     pub(super) fn end(self, failure: Option<&Failure>) -> (Vec<String>, Option<Story>) {
         match self {
             Tracer::Silent => (Vec::new(), None),
-            Tracer::Words(lines, _) => (lines.into(), None),
+            Tracer::Words(mut lines, _) => {
+                put_in_order(lines.iter_mut().map(|(at, _)| at));
+                (lines.iter().map(|(at, words)| line(*at, words)).collect(), None)
+            }
             Tracer::Story(story) => (Vec::new(), Some(story.finish(failure))),
         }
     }
 }
 
-fn add(lines: &mut VecDeque<String>, most: usize, new: impl IntoIterator<Item = String>) {
+/// Lowers each time to the earliest that follows it. A recorded step has the time at which it was written, which may be
+/// long after it was taken, and is read from the clock of its own member.
+fn put_in_order<'t, T: PartialOrd + Copy + 't>(times: impl DoubleEndedIterator<Item = &'t mut T>) {
+    let mut next: Option<T> = None;
+    for time in times.rev() {
+        if let Some(next) = next
+            && next < *time
+        {
+            *time = next;
+        }
+        next = Some(*time);
+    }
+}
+
+fn add(lines: &mut VecDeque<Line>, most: usize, new: impl IntoIterator<Item = Line>) {
     lines.extend(new);
     lines.drain(..lines.len().saturating_sub(most));
 }
@@ -97,10 +124,15 @@ enum Bearing {
 #[derive(Debug)]
 pub(super) struct StoryBuilder {
     at: Instance,
-    members: Members,
+    /// The members of each epoch.
+    members: BTreeMap<u32, Members>,
+    /// For each epoch that is closed, the first instance of the next. What it has chosen from there on is void.
+    ends: BTreeMap<u32, Instance>,
+    /// The role of each lane: the founders, and then the others as they appear.
     parties: Vec<Party>,
     now: Vec<Picture>,
-    votes: Facts,
+    /// The votes of each epoch.
+    votes: BTreeMap<u32, Facts>,
     /// The messages that the story shows, each with its number. The key consists of the message, and of the lanes in
     /// which the story draws the sender and the receiver.
     sent: BTreeMap<(usize, usize, Message), usize>,
@@ -144,16 +176,13 @@ impl ShortNames {
 impl StoryBuilder {
     pub(super) fn new(config: &ClusterConfig, at: Instance) -> Result<Self, MembersError> {
         let parties: Vec<Party> = config.parties().map(|(party, _)| party).collect();
-        let off = |party: &Party| match party {
-            Party::Acceptor(_) => Picture::no_acceptor(),
-            Party::Leader(_) | Party::Client => Picture::no_leader(),
-        };
         Ok(StoryBuilder {
             at,
-            members: config.roster()?,
-            now: parties.iter().map(off).collect(),
+            members: BTreeMap::from([(0, config.roster()?)]),
+            now: parties.iter().map(not_started).collect(),
             parties,
-            votes: Facts::new(),
+            ends: BTreeMap::new(),
+            votes: BTreeMap::new(),
             sent: BTreeMap::new(),
             heard: BTreeSet::new(),
             frames: Vec::new(),
@@ -164,6 +193,24 @@ impl StoryBuilder {
 
     fn lane(&self, party: Party) -> Option<usize> {
         self.parties.iter().position(|other| *other == party)
+    }
+
+    /// Returns the lane of a role, and adds one for a role that has joined. Clients have none.
+    fn lane_for(&mut self, party: Party) -> Option<usize> {
+        if party != Party::Client && !self.parties.contains(&party) {
+            self.parties.push(party);
+            self.now.push(not_started(&party));
+            for (_, frame) in &mut self.frames {
+                frame.actors.push(not_started(&party));
+            }
+        }
+        self.lane(party)
+    }
+
+    fn lose_sight_of(&mut self, role: Party) {
+        if let Some(now) = self.lane(role).and_then(|lane| self.now.get_mut(lane)) {
+            *now = Picture::not_recorded(matches!(role, Party::Acceptor(_)));
+        }
     }
 
     pub(super) fn happen(&mut self, at: Duration, words: &str) {
@@ -181,8 +228,8 @@ impl StoryBuilder {
 
     pub(super) fn step(&mut self, at: Duration, step: &Step) {
         let by = Party::of(step.by);
-        self.count(by, &step.voted);
-        let (Some(lane), Some(told)) = (self.lane(by), &step.traced) else { return };
+        self.count(by, step);
+        let (Some(lane), Some(told)) = (self.lane_for(by), &step.traced) else { return };
         let TracedStep { cause, saved, sent, after } = told;
         let heard = match cause {
             Cause::Heard(from, message) => {
@@ -210,12 +257,21 @@ impl StoryBuilder {
         self.show(matters, Frame { actor: Some(lane), heard, saved, sent, ..frame });
     }
 
-    /// Records the votes that an acceptor casts now, or has found on disk.
-    fn count(&mut self, by: Party, votes: &[Vote]) {
+    /// Records the votes that an acceptor casts now, or has found on disk, and the members of an epoch that it begins.
+    fn count(&mut self, by: Party, step: &Step) {
         let Party::Acceptor(acceptor) = by else { return };
         let shown = shown_around(self.at);
-        let near = votes.iter().filter(|vote| shown.contains(&vote.instance));
-        self.votes.extend(near.map(|vote| Fact::Cast(acceptor, vote.clone())));
+        let near = step.voted.iter().filter(|vote| shown.contains(&vote.instance));
+        let votes = self.votes.entry(step.epoch).or_default();
+        votes.extend(near.map(|vote| Fact::Cast(acceptor, vote.clone())));
+        for record in step.traced.iter().flat_map(|traced| &traced.saved) {
+            if let Record::Began(epoch) = record.parts().1
+                && let Some(members) = epoch.roster().and_then(|roster| roster.members())
+            {
+                self.members.insert(epoch.number, members);
+                self.ends.insert(epoch.number.saturating_sub(1), epoch.begin);
+            }
+        }
     }
 
     /// Updates the picture of an actor, and returns how relevant the change is.
@@ -257,7 +313,7 @@ impl StoryBuilder {
                 continue;
             }
             let words = self.clients.shorten(&message.to_string());
-            let Some(to) = self.lane(*to) else {
+            let Some(to) = self.lane_for(*to) else {
                 told.push(format!("a client is told: {words}"));
                 continue;
             };
@@ -270,9 +326,19 @@ impl StoryBuilder {
         (most, new, told)
     }
 
+    fn chosen(&self) -> Vec<Cell> {
+        let mut cells = Vec::new();
+        for (epoch, votes) in &self.votes {
+            let Some(members) = self.members.get(epoch) else { continue };
+            let mut all = chosen(members, votes);
+            all.retain(|(instance, ..)| self.ends.get(epoch).is_none_or(|end| instance < end));
+            cells.extend(all.iter().map(Cell::of_choice));
+        }
+        cells
+    }
+
     fn frame(&mut self, at: Duration, words: &str) -> Frame {
-        let chosen = chosen(&self.members, &self.votes);
-        let mut chosen: Vec<Cell> = chosen.iter().map(Cell::of_choice).collect();
+        let mut chosen = self.chosen();
         chosen.iter_mut().for_each(|cell| self.clients.shorten_cell(cell));
         Frame {
             at: Some(at.as_secs_f64()),
@@ -299,6 +365,7 @@ impl StoryBuilder {
             let frame = self.frame(at, &cause.in_words(by));
             self.show(Bearing::Instances, Frame { actor: Some(lane), ..frame });
         }
+        put_in_order(self.frames.iter_mut().map(|(_, frame)| &mut frame.at));
         let broken = failure.map_or(&[][..], |failure| &failure.broken);
         let broken: Vec<_> =
             broken.iter().map(|(name, words)| (*name, self.clients.shorten(words))).collect();
@@ -321,7 +388,15 @@ impl StoryBuilder {
     }
 }
 
+fn not_started(party: &Party) -> Picture {
+    match party {
+        Party::Acceptor(_) => Picture::no_acceptor(),
+        Party::Leader(_) | Party::Client => Picture::no_leader(),
+    }
+}
+
 fn bearing(message: &Message, at: Instance) -> Bearing {
+    let (_, message) = message.parts();
     let Range { start, end } = shown_around(at);
     let is_near = |from: Instance, until: Instance| from < end && start < until;
     let near = match message {

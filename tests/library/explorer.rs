@@ -1,16 +1,53 @@
 //! Tests of the explorer: it shows what the checking engine has found, and a link always leads to the same state.
 
+use stateright::Model;
+
 use crate::model::checker::page::page_with_stories;
 use crate::model::checker::story::{Frame, Held, Message, Picture, Story, Verdict};
 use crate::model::explorer::aim::Aim;
 use crate::model::explorer::questions::{Answer, Question, answer, reply};
 use crate::model::explorer::{ExploreError, Place, ReplayedRunError, replay_run};
-use crate::model::paxos::mutants::mutants;
+use crate::model::paxos::backend::Backend;
+use crate::model::paxos::hunt::{Sought, search};
+use crate::model::paxos::mutants::{Mutant, mutants};
 use crate::model::paxos::properties::{Kind, property};
 use crate::model::paxos::systems::system;
 
 fn place(system: &str, fault: &str, run: &str) -> Place {
     Place { system: system.into(), fault: fault.into(), run: run.into() }
+}
+
+fn story(at: &Place, refinement: bool) -> Story {
+    match answer(&Question::Story { at: at.clone(), refinement }).unwrap() {
+        Answer::Story(story) => story,
+        _ => panic!("no story"),
+    }
+}
+
+fn violated(story: &Story) -> Vec<&'static str> {
+    story.violated_at_the_end().map(|held| held.name).collect()
+}
+
+fn and_then(at: &Place, code: &str) -> Place {
+    Place { run: format!("{}.{code}", at.run), ..at.clone() }
+}
+
+/// Takes the first step whose description has these words.
+#[track_caller]
+fn take(at: &Place, words: &str) -> Place {
+    let next = story(at, false).next;
+    and_then(at, &next.iter().find(|it| it.words.contains(words)).expect(words).code)
+}
+
+/// Loses all messages that begin with these words.
+fn lose(at: &Place, words: &str) -> Place {
+    let story = story(at, false);
+    let sent = story.frames.iter().flat_map(|frame| &frame.sent);
+    let meant: Vec<usize> =
+        sent.filter(|it| it.words.starts_with(words)).map(|it| it.number).collect();
+    assert!(!meant.is_empty(), "{words}");
+    let codes = story.losses.iter().filter(|(number, _)| meant.contains(number));
+    codes.fold(at.clone(), |at, (_, code)| and_then(&at, code))
 }
 
 /// Searches for a run in which this fault violates its property. Returns the run and its number of steps.
@@ -41,20 +78,125 @@ fn each_fault_shows_at_the_end_of_its_run() {
     assert!(seen >= 10, "{seen}");
 }
 
+/// Checks that "What can still go wrong?" finds a violation where `synod check` does, and that the page shows it. Also
+/// checks that Stateright's Explorer has the violated property, and finds it violated at the end of the run.
+fn agrees_with_the_check(mutant: &'static Mutant) {
+    let name = mutant.name;
+    let (system, property) = (system(mutant.system).unwrap(), property(mutant.property).unwrap());
+    let checked = search(system, &mutant, mutant.machine, property, Backend::Symbolic, &|_| {});
+    let Sought { bridge, run, cycle, .. } = checked.unwrap();
+    let run = run.unwrap();
+    let listed = bridge.properties().into_iter().find(|it| it.name == property.name);
+    let end = bridge.path(&run).unwrap().last_state().clone();
+    assert!(!(listed.expect(name).condition)(&bridge, &end), "{name}");
+
+    let start = place(mutant.system, name, "");
+    let found = start.search(&Aim::Wrong).unwrap();
+    let shown = story(&Place { run: found.run.expect(name), ..start }, found.proved);
+    assert!(shown.left == 0 && violated(&shown).contains(&found.property), "{name}");
+    if found.property == property.name {
+        assert_eq!(found.steps, run.steps.len() + cycle.len(), "{name}");
+    } else if property.kind == Kind::Always {
+        assert!(found.steps <= run.steps.len(), "{name}: {}", found.property);
+    }
+}
+
+#[test]
+fn the_explorers_agree_with_the_check_on_every_mutant() {
+    mutants().for_each(agrees_with_the_check);
+}
+
+/// A search that began with an empty memory would miss a stale read, or blame the protocol for a read that is only slow.
+#[test]
+fn a_search_remembers_the_run_before_it() {
+    let (Place { system, fault, run }, steps) = caught("old-poll-counts");
+    let codes: Vec<&str> = run.split('.').collect();
+    for done in 0..=steps {
+        let at = place(&system, &fault, &codes[..done].join("."));
+        let found = at.search(&Aim::Wrong).unwrap();
+        assert_eq!((found.property, found.steps), ("reads see all that was applied", steps - done));
+        let sound = Place { fault: String::new(), ..at };
+        assert_eq!(sound.search(&Aim::Wrong).unwrap().run, None, "after {done} steps");
+    }
+}
+
+/// No property of these systems sees these faults, but `synod check --progress` or `--refinement` does.
+#[test]
+fn a_search_covers_progress_and_refinement_and_names_what_it_covers() {
+    for (system, fault, property) in [
+        ("deaf-primary", "duplicate-votes-count", "a primary counts a vote"),
+        ("progress", "no-phase-one-after-crash", "lower ballots are over"),
+    ] {
+        let start = place(system, fault, "");
+        let found = start.search(&Aim::Wrong).unwrap();
+        assert_eq!((found.property, found.proved), (property, true));
+        assert!(
+            violated(&story(&Place { run: found.run.unwrap(), ..start }, true)).contains(&property)
+        );
+    }
+    let sound = place("member-cut-off", "", "").search(&Aim::Wrong).unwrap();
+    assert!(sound.run.is_none() && sound.unsearched.is_empty());
+    for name in
+        ["a primary can still lose its quorum", "no dead end", "acceptors vote as specified"]
+    {
+        assert!(sound.searched.contains(&name), "{name}");
+    }
+}
+
+#[test]
+fn a_goal_that_is_out_of_reach_is_shown_with_what_the_fault_prevents() {
+    let (at, _) = caught("lost-vote-stays");
+    let story = story(&at, false);
+    let (_, _, words) = story.violation().unwrap();
+    assert!(
+        words.contains("Without the fault") && words.contains("the fault prevents this"),
+        "{words}"
+    );
+}
+
+#[test]
+fn a_lost_message_arrives_only_after_it_is_sent_again() {
+    let primary = take(&take(&place("member-cut-off", "", ""), "Prepare"), "Promise");
+    let can_deliver =
+        |at: &Place| story(at, false).next.iter().any(|it| it.words.contains("Accept "));
+    assert!(can_deliver(&primary));
+    let at = lose(&primary, "Accept ");
+    assert!(!can_deliver(&at));
+    let lost = story(&at, false).frames.pop().unwrap();
+    assert!(lost.event.starts_with("lost on its way from L1 to A1") && lost.gone.len() == 1);
+
+    let found = at.search(&Aim::Property("a command is chosen".to_owned())).unwrap();
+    let way = story(&Place { run: found.run.unwrap(), ..at }, false);
+    let more = &way.frames[way.frames.len() - found.steps..];
+    let again = more.iter().position(|it| it.sent.iter().any(|it| it.number == lost.gone[0]));
+    let heard = more.iter().position(|it| it.heard == Some(lost.gone[0]));
+    assert!(way.left == 0 && again.is_some() && again < heard, "{again:?}, {heard:?}");
+}
+
+/// These leaders never send a Prepare again. That is a bound of the system, and no fault of the protocol.
+#[test]
+fn a_search_delivers_nothing_that_is_lost_and_blames_no_loss_on_the_protocol() {
+    let at = lose(&place("dueling", "stale-accept", ""), "Prepare 1.L2");
+    assert_eq!(at.search(&Aim::Property("one value per instance".to_owned())).unwrap().run, None);
+
+    let at = lose(&place("progress", "", ""), "Prepare");
+    assert_eq!(at.search(&Aim::Right).unwrap().run, None);
+    assert_eq!(at.search(&Aim::Wrong).unwrap().run, None);
+    assert_eq!(replay_run(&at.system, None, &at.run).unwrap().reached, [""; 0]);
+    let found = Place { fault: "silent-reject".to_owned(), ..at }.search(&Aim::Wrong).unwrap();
+    assert!(found.run.is_none() && found.needs_lost, "{found:?}");
+}
+
 /// Only a whole run shows that a primary never steps down.
 #[test]
 fn a_run_that_never_ends_is_shown_with_its_loop() {
     let (at, steps) = caught("deaf-primary-stays");
-    let story = |at| match answer(&Question::Story { at, refinement: false }).unwrap() {
-        Answer::Story(story) => story,
-        _ => panic!("no story"),
-    };
-    let whole = story(at.clone());
+    let whole = story(&at, false);
     assert!(whole.cycle.is_some_and(|first| (2..=steps).contains(&first)), "{:?}", whole.cycle);
     assert_eq!(whole.violation().unwrap().1, "a leader without a quorum steps down");
 
     // Without the fault, the same steps leave something to do.
-    assert_eq!(story(Place { fault: String::new(), ..at }).cycle, None);
+    assert_eq!(story(&Place { fault: String::new(), ..at }, false).cycle, None);
 }
 
 #[test]

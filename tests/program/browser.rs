@@ -12,6 +12,9 @@ use crate::common::{Folder, Spawned};
 const BROWSERS: [&str; 4] =
     ["chromium", "chromium-browser", "google-chrome", "google-chrome-stable"];
 
+/// A name under which the browser finds loopback. A page under such a name lacks what browsers keep for HTTPS and localhost.
+pub const HOST: &str = "explorer.test";
+
 /// A browser with a single page.
 pub struct Browser {
     _process: Spawned,
@@ -54,6 +57,7 @@ impl Browser {
         command
             .args(["-c", script, program, "--headless", "--remote-debugging-pipe", "--no-sandbox"])
             .args(["--disable-gpu", "--no-first-run", "--disable-dev-shm-usage"])
+            .args(["--no-proxy-server", &format!("--host-resolver-rules=MAP {HOST} 127.0.0.1")])
             .arg(format!("--user-data-dir={}", folder.join("profile").display()))
             .current_dir(&*folder)
             .stdout(Stdio::null())

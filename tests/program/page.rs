@@ -10,10 +10,10 @@ use std::thread;
 use serde_json::{Value, json};
 
 use crate::browser::{
-    Browser, Explorer, PHONE, WINDOW, click, explore, has_no_errors, has_one_scroll_area,
+    Browser, Explorer, HOST, PHONE, WINDOW, click, explore, has_no_errors, has_one_scroll_area,
     is_in_sight, served, text,
 };
-use crate::common::{Cluster, Folder, Log, Member, err, out, synod, wait_until};
+use crate::common::{CONFIG, Cluster, Folder, Log, Member, Spawned, err, out, synod, wait_until};
 
 /// The CSS class of a property's verdict, such as `holds` or `violated`.
 fn verdict(page: &mut Browser, property: &str) -> String {
@@ -127,6 +127,78 @@ fn a_run_is_played_by_hand_and_the_engine_says_what_can_go_wrong() {
     );
     has_one_scroll_area(&mut page);
     has_no_errors(&page, explorer.link.split('#').next().unwrap());
+}
+
+#[test]
+fn the_question_what_can_go_wrong_leads_to_a_dead_end_and_says_why() {
+    let Some(mut page) = Browser::open("page-wrong", WINDOW) else { return };
+    let explorer = explore(&[]);
+    for (place, reason) in [
+        ("vote-beyond-the-log&fault=lost-vote-stays", "the fault prevents this"),
+        ("member-cut-off&fault=newest-first", "goes on from this state with copies of the actors"),
+    ] {
+        page.go(&format!("{}#system={place}", explorer.link));
+        click(&mut page, ".ask button");
+        page.wait("document.getElementById('notice').innerText.includes('no shorter way')");
+        to_the_end(&mut page);
+        let banner = text(&mut page, ".finding.bad");
+        assert!(banner.contains(reason), "{banner}");
+    }
+    has_no_errors(&page, &explorer.link);
+}
+
+const ON_THEIR_WAY: &str = "[...document.querySelectorAll('.next > ul li, .flights > ul li')].map((it) => it.textContent).join()";
+
+#[test]
+fn a_lost_message_stays_lost_in_a_saved_page_and_comes_back_when_it_is_sent_again() {
+    let Some(mut page) = Browser::open("page-lost", WINDOW) else { return };
+    let explorer = explore(&[]);
+    let accept_is_on_its_way = format!("{ON_THEIR_WAY}.includes('L1 → A1: Accept')");
+    page.go(&format!("{}#system=member-cut-off", explorer.link));
+    page.wait("document.querySelector('.next')");
+    take(&mut page, &["Prepare"]);
+    take(&mut page, &["Promise"]);
+    assert_eq!(page.eval(&accept_is_on_its_way), true);
+    let before = page.eval("location.href");
+    click(&mut page, "[aria-label^='Lose Accept']");
+    page.wait(&format!("!{accept_is_on_its_way}"));
+    let saved = page.eval("savedPage()");
+    let is_resent = |_| {
+        take(&mut page, &["stalled"]);
+        page.eval(&accept_is_on_its_way) == true
+    };
+    assert!((0..3).any(is_resent));
+    take(&mut page, &["L1 → A1: Accept"]);
+
+    // Links of 0.1.4 name a lost message by its number.
+    page.go(&format!("{}&lost=3", before.as_str().unwrap()));
+    page.wait("document.querySelector('.steps').innerText.includes('lost on its way from L1 to A1: Accept')");
+    has_no_errors(&page, &explorer.link);
+
+    let folder = Folder::new("page-lost-saved");
+    let file = folder.join("run.html");
+    fs::write(&file, saved.as_str().unwrap()).unwrap();
+    page.go(&format!("file://{}", file.display()));
+    to_the_end(&mut page);
+    assert_eq!(page.eval(&accept_is_on_its_way), false);
+    click(&mut page, "#back");
+    assert_eq!(page.eval(&accept_is_on_its_way), true);
+}
+
+#[test]
+fn a_link_is_copied_under_a_host_name() {
+    let Some(mut page) = Browser::open("page-copy", WINDOW) else { return };
+    let explorer = explore(&["dueling", "--allow-host", HOST]);
+    let link = explorer.link.replace("127.0.0.1", HOST);
+    page.go(&link);
+    page.wait("document.querySelector('.next')");
+    assert_eq!(page.eval("isSecureContext"), false);
+    page.eval("document.getElementById('copy').focus()");
+    page.press("Enter");
+    page.wait("document.getElementById('notice').innerText === 'The link is copied.'");
+    page.eval("document.body.appendChild(h('input', { id: 'pasted' })).focus()");
+    page.ask("Input.dispatchKeyEvent", json!({ "type": "keyDown", "commands": ["paste"] }));
+    page.wait(&format!("document.getElementById('pasted').value === {link:?}"));
 }
 
 /// Starts the longest search, and stops it.
@@ -445,6 +517,42 @@ fn recorded() -> Cluster {
     cluster
 }
 
+#[test]
+fn a_replay_shows_no_running_member_as_down_and_its_times_in_order() {
+    let Some(mut page) = Browser::open("page-replay", WINDOW) else { return };
+    let cluster = recorded();
+    let explorer =
+        served(cluster.command(&["explore", "--replay", "what happened", CONFIG[0], CONFIG[1]]));
+    page.go(&explorer.link);
+    to_the_end(&mut page);
+    assert!(text(&mut page, ".state").contains("primary"));
+    assert_eq!(page.eval("document.querySelectorAll('.life.down').length"), 0);
+    let times = page.eval("story.frames.map((frame) => frame.at)");
+    assert!(times.as_array().unwrap().iter().map(Value::as_f64).is_sorted(), "{times}");
+    has_no_errors(&page, &explorer.link);
+}
+
+#[test]
+fn a_simulated_run_shows_the_members_that_have_joined() {
+    let Some(mut page) = Browser::open("page-joined", WINDOW) else { return };
+    // The founders have the first lanes, and their acceptors follow their leaders.
+    let joiner_votes = "{ const { actors, frames } = story; \
+        const first = actors.findIndex((name, lane) => name[0] === 'L' && actors[lane - 1]?.[0] === 'A'); \
+        first > 0 && frames.some((frame) => frame.actor >= first && frame.heard != null && frame.saved.join().includes('voted')) }";
+    let has_a_joiner = |seed: u32| {
+        let explorer = explore(&["--seed", &seed.to_string(), "--commands", "8"]);
+        page.go(&explorer.link);
+        to_the_end(&mut page);
+        page.eval(joiner_votes) == true
+    };
+    assert!((0..100).any(has_a_joiner));
+    assert!(text(&mut page, ".chosen").contains(" by A"));
+    assert_eq!(
+        page.eval("document.querySelectorAll('.state tbody th').length"),
+        page.eval("story.actors.length + 1")
+    );
+}
+
 /// Each command that finds a problem prints a `synod explore` command that shows the problem. A shell can run the
 /// printed command without changes.
 #[test]
@@ -519,7 +627,7 @@ fn the_page_needs_no_server_of_ours() {
         return;
     };
     let Some(mut page) = Browser::open("page-alone", WINDOW) else { return };
-    let address = serve_files(PathBuf::from(folder));
+    let address = serve_files(PathBuf::from(folder)).replace("127.0.0.1", HOST);
     let explorer = explore(&["--mutant", "stale-accept"]);
     let (_, place) = explorer.link.split_once('#').unwrap();
     page.go(&format!("{address}#{place}"));
@@ -531,6 +639,9 @@ fn the_page_needs_no_server_of_ours() {
     page.wait("document.querySelector('#told.bad')");
     stop_a_search(&mut page, &address);
     take(&mut page, &["L1"]);
+    page.go(&format!("{address}#system=read-twice&fault=old-poll-counts"));
+    click(&mut page, ".ask button");
+    page.wait("document.getElementById('notice').innerText.includes('reads see all')");
     page.go(&format!("{address}#system=passive"));
     page.wait("document.querySelector('.ask button')");
     page.eval("document.querySelector('.ask button').click()");
@@ -587,6 +698,33 @@ fn staterights_explorer_shows_the_state_of_the_link() {
         assert!(state.contains("C101#0") && state.contains("C102#0"), "{state}");
         assert!(violating["svg"].as_str().unwrap().contains(">L1</text>"));
     }
+}
+
+/// `tests/library/explorer.rs` checks the properties for all mutants.
+#[test]
+fn staterights_explorer_lists_a_violated_goal_and_the_terminal_says_what_it_leaves_out() {
+    let folder = Folder::new("stateright");
+    let said = |args: &[&str]| {
+        let file = folder.join("said");
+        let mut command = Command::new(env!("CARGO_BIN_EXE_synod"));
+        command.args(["explore", "--stateright", "--address", "127.0.0.1:0"]).args(args);
+        let log = fs::File::create(&file).unwrap();
+        let _program = Spawned::new(command.stdout(log.try_clone().unwrap()).stderr(log));
+        let said = wait_until("it says what it leaves out", || {
+            fs::read_to_string(&file).ok().filter(|it| it.contains("proves nothing"))
+        });
+        let (address, _) = said.split_once("http://").unwrap().1.split_once('/').unwrap();
+        let status = get(address, "/.status");
+        (said, status)
+    };
+    let goal = "a leader without a quorum steps down";
+    let (words, status) = said(&["--mutant", "deaf-primary-stays"]);
+    assert!(words.contains(&format!("cannot check '{goal}'")) && status.contains(goal), "{words}");
+    let (words, status) = said(&["deaf-primary"]);
+    assert!(
+        words.contains(&format!("does not check '{goal}'")) && !status.contains(goal),
+        "{words}"
+    );
 }
 
 #[test]

@@ -7,6 +7,8 @@ use std::fmt::Write;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use indexmap::IndexSet;
+use rustc_hash::FxBuildHasher;
 use stateright::actor::Actor;
 use stateright::{Expectation, Model, Path, Property};
 
@@ -72,8 +74,36 @@ struct Inner<A: Actor, O: Remember<A>> {
     universe: Universe<A>,
     steps: Steps,
     held: Vec<Held<A, O>>,
+    /// A property that no monitor judges, with a state in which it is known to be violated.
+    refuted: Option<(&'static str, Vec<LocalStateId>)>,
+    /// What is remembered in the initial state, if a run has led there.
+    past: Option<Arc<BTreeSet<O::Fact>>>,
     /// The local configurations that have already been described, indexed by actor and by id.
     seen: Vec<Vec<Option<Arc<Seen>>>>,
+}
+
+/// How a search has first reached a state.
+enum Origin {
+    /// It is an initial state, with these crashes.
+    Start(Vec<Option<usize>>),
+    /// By a step from the state at this place.
+    Step(usize, RunStep),
+}
+
+fn run_to(origins: &[Origin], mut place: usize) -> Run {
+    let mut steps = Vec::new();
+    loop {
+        match &origins[place] {
+            Origin::Step(before, step) => {
+                steps.push(*step);
+                place = *before;
+            }
+            Origin::Start(cuts) => {
+                steps.reverse();
+                return Run { starts: cuts.clone(), steps };
+            }
+        }
+    }
 }
 
 struct Held<A: Actor, O: Remember<A>>(Expectation, &'static str, Monitor<A, O>);
@@ -82,7 +112,7 @@ impl<A: CheckableActor, O: Remember<A>> Bridge<A, O> {
     pub fn new(universe: Universe<A>, words: Arc<dyn Words<A>>) -> Self {
         let actors = universe.actors().len();
         let (steps, seen) = (Steps::new(actors), vec![Vec::new(); actors]);
-        let inner = Inner { universe, steps, held: Vec::new(), seen };
+        let inner = Inner { universe, steps, held: Vec::new(), refuted: None, past: None, seen };
         let inner = Arc::new(Mutex::new(inner));
         Bridge { inner, words }
     }
@@ -97,12 +127,58 @@ impl<A: CheckableActor, O: Remember<A>> Bridge<A, O> {
         watch: Monitor<A, O>,
     ) -> Result<(), UniverseError> {
         let held = &mut self.lock().held;
-        if held.len() >= MOST_PROPERTIES {
+        // The last number is kept for a refuted property.
+        if held.len() + 1 >= MOST_PROPERTIES {
             let (actor, what) = ("the system".to_owned(), "properties");
-            return Err(UniverseError::TooMany { actor, what, most: MOST_PROPERTIES });
+            return Err(UniverseError::TooMany { actor, what, most: MOST_PROPERTIES - 1 });
         }
         held.push(Held(expectation, name, watch));
         Ok(())
+    }
+
+    /// Adds a property that Stateright cannot judge, and that this run violates. Stateright finds it violated in the
+    /// last state of the run, so it never shows it as holding.
+    pub fn refute(&self, name: &'static str, run: &Run) -> Result<(), UniverseError> {
+        let end = self.path(run)?.last_state().ids();
+        self.lock().refuted = Some((name, end));
+        Ok(())
+    }
+
+    /// Sets what observers remember of a run that has led to the initial state.
+    pub fn remember(&self, past: BTreeSet<O::Fact>) {
+        self.lock().past = Some(Arc::new(past));
+    }
+
+    /// Searches for a shortest run that violates the first property. Also returns the number of states found.
+    ///
+    /// Stateright's own checkers need threads, which a browser does not have.
+    pub fn first_violation(
+        &self,
+        progress: impl Fn(usize),
+    ) -> Result<(Option<Run>, usize), UniverseError> {
+        let mut states = IndexSet::<_, FxBuildHasher>::default();
+        let mut origins = Vec::new();
+        for (state, (_, cuts)) in self.init_states().into_iter().zip(self.starts()) {
+            if states.insert(state) {
+                origins.push(Origin::Start(cuts));
+            }
+        }
+        let mut place = 0;
+        while let Some(state) = states.get_index(place).cloned()
+            && self.holds(0, &state)
+        {
+            for (action, next) in self.next_steps(&state) {
+                if states.insert(next) {
+                    origins.push(Origin::Step(place, action.step));
+                }
+            }
+            place += 1;
+            if place.is_multiple_of(4096) {
+                progress(states.len());
+            }
+        }
+        self.healthy()?;
+        Ok(((place < states.len()).then(|| run_to(&origins, place)), states.len()))
     }
 
     /// The number of states in which this property had something to judge, up to the property's first finding. An
@@ -140,6 +216,7 @@ impl<A: CheckableActor, O: Remember<A>> Bridge<A, O> {
         Path::from_actions(self, start, &taken)
     }
 
+    #[cfg(test)]
     pub fn run(&self, path: Path<BridgeState<O::Fact>, BridgeStep>) -> Result<Run, UniverseError> {
         let states = path.clone().into_states();
         let place = self.init_states().iter().position(|start| Some(start) == states.first());
@@ -209,6 +286,9 @@ impl<A: CheckableActor, O: Remember<A>> Inner<A, O> {
     ) -> BridgeState<O::Fact> {
         let actors = ids.iter().enumerate();
         let actors = actors.map(|(actor, id)| self.seen(words, actor, *id)).collect();
+        if let (None, Some(past)) = (before, &self.past) {
+            return BridgeState { actors, remembered: Arc::clone(past) };
+        }
         let before_ids = before.map(BridgeState::ids);
         let mut remembered = before.map(|state| Arc::clone(&state.remembered)).unwrap_or_default();
         let remembering = |held: &&mut Held<A, O>| held.2.observer().remembers();
@@ -233,7 +313,12 @@ impl<F> BridgeState<F> {
 
 impl<A: CheckableActor, O: Remember<A>> Numbered for Bridge<A, O> {
     fn holds(&self, number: usize, state: &BridgeState<O::Fact>) -> bool {
-        let Inner { universe, steps, held, .. } = &mut *self.lock();
+        let Inner { universe, steps, held, refuted, .. } = &mut *self.lock();
+        if let Some((_, end)) = refuted
+            && number == held.len()
+        {
+            return state.ids() != *end;
+        }
         // No property holds if the engine cannot check the actors.
         let healthy = universe.healthy().is_ok();
         let Some(Held(expectation, _, watch)) = held.get_mut(number).filter(|_| healthy) else {
@@ -302,9 +387,10 @@ impl<A: CheckableActor, O: Remember<A>> Model for Bridge<A, O> {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        let held = &self.lock().held;
+        let Inner { held, refuted, .. } = &*self.lock();
+        let held = held.iter().map(|Held(expectation, name, _)| (expectation.clone(), *name));
         numbered_properties(
-            held.iter().map(|Held(expectation, name, _)| (expectation.clone(), *name)),
+            held.chain(refuted.iter().map(|(name, _)| (Expectation::Always, *name))),
         )
     }
 }
@@ -327,6 +413,8 @@ impl<F: PartialEq> PartialEq for BridgeState<F> {
         self.actors.iter().zip(&other.actors).all(same) && self.remembered == other.remembered
     }
 }
+
+impl<F: Eq> Eq for BridgeState<F> {}
 
 impl<F: Hash> Hash for BridgeState<F> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {

@@ -83,7 +83,7 @@ pub fn fairness<A: CheckableActor, O: Observer<A>>(
 }
 
 /// Returns the number of steps after which a run enters a cycle that leads to its end, and that a fair run may repeat for
-/// ever. Returns `None` if it ends in no such cycle.
+/// ever. The cycle is empty if a fair run may stop at the end. Returns `None` if the run ends in no such cycle.
 pub fn cycle_start<A: CheckableActor>(universe: &mut Universe<A>, run: &Run) -> Option<usize> {
     let mut steps = Steps::new(universe.actors().len());
     let (mut state, _) =
@@ -97,9 +97,12 @@ pub fn cycle_start<A: CheckableActor>(universe: &mut Universe<A>, run: &Run) -> 
         passed.push((state.clone(), possible, taken));
         state[taken.actor] = after.unwrap_or(state[taken.actor]);
     }
-    let start = passed.iter().position(|(earlier, ..)| *earlier == state)?;
-    let cycle = &passed[start..];
     let is_fair = |step: &RunStep| step.cut.is_none() && step.stimulus != Stimulus::Crash;
+    let Some(start) = passed.iter().position(|(earlier, ..)| *earlier == state) else {
+        let may_stop = !steps.next(universe, &state).iter().any(|(step, _)| is_fair(step));
+        return may_stop.then_some(passed.len());
+    };
+    let cycle = &passed[start..];
     let duties = cycle.iter().map(|(_, possible, _)| possible.iter().copied().filter(is_fair));
     owes_nothing(duties, cycle.iter().map(|(.., taken)| **taken)).then_some(start)
 }

@@ -49,12 +49,12 @@ pub struct Replay<'a, A: Actor> {
 
 impl<'a, A: CheckableActor> Replay<'a, A> {
     /// Replays a run. The function `each` is called once for the start, and once for each step. The arguments of `each`
-    /// are the actor, the event, whether the actor crashed within the step, and the number of messages sent before the
-    /// step.
+    /// are the actor, the event, whether the actor crashed within the step, and the places in `sent` of the
+    /// messages that the step has sent, whether for the first time or again.
     pub fn new(
         universe: &'a Universe<A>,
         run: &Run,
-        mut each: impl FnMut(&Self, Option<(usize, Event<A>, bool)>, usize),
+        mut each: impl FnMut(&Self, Option<(usize, Event<A>, bool)>, &[usize]),
     ) -> Result<Self, ReplayError> {
         let nodes = universe.actors();
         let machine = universe.machine();
@@ -62,34 +62,35 @@ impl<'a, A: CheckableActor> Replay<'a, A> {
         let actors = nodes.iter().map(|_| down()).collect();
         let mut replay =
             Replay { nodes, machine, append: universe.append(), actors, sent: Vec::new() };
+        let mut sent = Vec::new();
         for (actor, cut) in run.starts.iter().enumerate() {
             let done = replay.happen(actor, &Event::Recover, *cut);
-            done.map_err(|why| ReplayError { step: 0, why })?;
+            sent.extend(done.map_err(|why| ReplayError { step: 0, why })?);
         }
-        each(&replay, None, 0);
+        each(&replay, None, &sent);
         for (number, RunStep { actor, stimulus, cut }) in (1..).zip(&run.steps) {
             let event = universe.describe(*actor, *stimulus);
-            let before = replay.sent.len();
             let done = replay.happen(*actor, &event, *cut);
-            done.map_err(|why| ReplayError { step: number, why })?;
-            each(&replay, Some((*actor, event, cut.is_some())), before);
+            let sent = done.map_err(|why| ReplayError { step: number, why })?;
+            each(&replay, Some((*actor, event, cut.is_some())), &sent);
         }
         Ok(replay)
     }
 
+    /// Performs a step, and returns the places of the messages that it sends.
     fn happen(
         &mut self,
         actor: usize,
         event: &Event<A>,
         cut: Option<usize>,
-    ) -> Result<(), &'static str> {
+    ) -> Result<Vec<usize>, &'static str> {
         let node = &self.nodes[actor];
         let (id, mut out) = (Id::from(actor), Out::new());
         let replayed = &mut self.actors[actor];
         let state = match (event, replayed.state.take()) {
             (Event::Crash, Some(_)) => {
                 self.crash(actor);
-                return Ok(());
+                return Ok(Vec::new());
             }
             (Event::Recover, None) => {
                 replayed.old_saves = replayed.saves.len();
@@ -123,16 +124,26 @@ impl<'a, A: CheckableActor> Replay<'a, A> {
         });
         commands
             .retain(|c| !matches!(c, Command::Send(to, _) if usize::from(*to) >= self.nodes.len()));
+        let mut sent = Vec::new();
         for command in commands.into_iter().take(cut.unwrap_or(usize::MAX)) {
-            self.perform(actor, command);
+            if let Some(place) = self.perform(actor, command)
+                && !sent.contains(&place)
+            {
+                sent.push(place);
+            }
         }
         if cut.is_some() {
             self.crash(actor);
         }
-        Ok(())
+        Ok(sent)
     }
 
-    fn perform(&mut self, actor: usize, command: Command<A::Msg, A::Timer, A::Random, A::Storage>) {
+    /// Performs a command. Returns the place of the message, if it sends one.
+    fn perform(
+        &mut self,
+        actor: usize,
+        command: Command<A::Msg, A::Timer, A::Random, A::Storage>,
+    ) -> Option<usize> {
         let replayed = &mut self.actors[actor];
         match command {
             Command::Save(storage) => {
@@ -141,15 +152,17 @@ impl<'a, A: CheckableActor> Replay<'a, A> {
             }
             Command::Send(to, text) => {
                 let sent = (actor, usize::from(to), text);
-                if !self.sent.contains(&sent) {
+                return self.sent.iter().position(|other| *other == sent).or_else(|| {
                     self.sent.push(sent);
-                }
+                    Some(self.sent.len() - 1)
+                });
             }
             Command::SetTimer(timer, _) if replayed.timers.contains(&timer) => {}
             Command::SetTimer(timer, _) => replayed.timers.push(timer),
             Command::CancelTimer(timer) => replayed.timers.retain(|other| *other != timer),
             Command::ChooseRandom(..) => {}
         }
+        None
     }
 
     fn crash(&mut self, actor: usize) {

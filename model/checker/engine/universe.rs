@@ -117,7 +117,8 @@ pub struct Universe<A: Actor> {
     faults: Faults,
     append: Option<Append<A>>,
     tables: Vec<Table<A>>,
-    messages: Index<(usize, usize, A::Msg)>,
+    /// The sender, the addressee and the content of each message, and true for one that is [lost](Universe::lost).
+    messages: Index<(usize, usize, A::Msg, bool)>,
     sets: Index<Box<[MessageId]>>,
     unions: FxHashMap<(SetId, SetId), SetId>,
     /// For the messages of each step: those to the first addressee, and the rest.
@@ -224,9 +225,20 @@ impl<A: CheckableActor> Universe<A> {
         self.starts = state.map(&mut start).collect();
     }
 
+    /// Returns a stand-in for a message that the network has lost. Observers see it as sent, and nobody can hear it.
+    pub fn lost(&mut self, message: MessageId) -> MessageId {
+        let (from, to, text) = self.message(message);
+        let lost = (from, to, text.clone(), true);
+        self.scale.number(&mut self.messages, lost)
+    }
+
+    fn is_lost(&self, message: MessageId) -> bool {
+        self.messages[message as usize].3
+    }
+
     /// Returns the sender, the addressee and the content of a message.
     pub fn message(&self, message: MessageId) -> (usize, usize, &A::Msg) {
-        let (from, to, text) = &self.messages[message as usize];
+        let (from, to, text, _) = &self.messages[message as usize];
         (*from, *to, text)
     }
 
@@ -404,6 +416,7 @@ impl<A: CheckableActor> Universe<A> {
             (Stimulus::Recover, None) => return self.start(actor, before),
             (Stimulus::Recover, Some(_)) | (_, None) => return Vec::new(),
             (Stimulus::Fire(timer), Some(_)) => before.timers &= !(1 << timer),
+            (Stimulus::Hear(message), _) if self.is_lost(message) => return Vec::new(),
             (Stimulus::Hear(_), Some(_)) => {}
         }
         let reaction = self.react(actor, stimulus, before.state);
@@ -432,7 +445,7 @@ impl<A: CheckableActor> Universe<A> {
             Stimulus::Crash => Event::Crash,
             Stimulus::Fire(timer) => Event::Fire(self.tables[actor].timers[timer as usize].clone()),
             Stimulus::Hear(message) => {
-                let (from, _, text) = self.messages[message as usize].clone();
+                let (from, _, text, _) = self.messages[message as usize].clone();
                 Event::Hear(Id::from(from), text)
             }
         }
@@ -624,7 +637,7 @@ impl<A: CheckableActor> Universe<A> {
 
     fn send(&mut self, from: usize, to: usize, text: A::Msg) -> MessageId {
         let known = self.messages.len();
-        let message = self.scale.number(&mut self.messages, (from, to, text));
+        let message = self.scale.number(&mut self.messages, (from, to, text, false));
         if self.messages.len() > known {
             self.tables[to].inbox.push(message);
         }

@@ -22,12 +22,12 @@ const STEP = 30000;
  */
 function filmOf({ actors, properties, frames }, run, property) {
   const messages = frames.flatMap((frame) => frame.sent);
-  const words = frames[frames.length - 1].verdicts[properties.findIndex(({ name }) => name === property)]?.words ?? 'No way on from here leads to it.';
+  const words = frames[frames.length - 1].verdicts[properties.findIndex(({ name }) => name === property)]?.words ?? '';
   return {
     actors, run, ended: true,
     properties: properties.map(({ name }) => name),
     moments: frames.map((frame, step) => ({ ...frame, at: step * STEP, elections: [], violated: step === frames.length - 1 ? [property, words] : null })),
-    flights: frames.flatMap((frame, step) => messages.filter(({ number }) => number === frame.heard)
+    flights: frames.flatMap((frame, step) => messages.filter(({ number }) => number === frame.heard).slice(0, 1)
       .map((message) => ({ ...message, sent: (step - 0.6) * STEP, arrives: step * STEP, lost: false }))),
   };
 }

@@ -43,7 +43,7 @@ const drawFoldedNotation = () => h('details', { id: 'notation' }, h('summary', {
 function drawQuestion(step) {
   const { question, guesses, right, fault, run, sound, answer } = lesson();
   const number = place().lesson;
-  const watch = (choice) => link({ guess: choice, fault, run, step: 0, lost: [] });
+  const watch = (choice) => link({ guess: choice, fault, run, step: 0 });
   const asked = h('p', {}, h('strong', {}, words(question)));
   if (!guess()) {
     const button = (text, choice) => h('button', { type: 'button', id: `guess-${choice}`, onclick: () => { location.hash = watch(choice); } }, text);
@@ -82,7 +82,7 @@ function isSolved() {
 
 // Tells whether the exercise can still be solved from the state shown, but not how.
 function tellHowFar() {
-  search({ property: exercise().property }, 'No, not from here: undo some steps.', (found) => notice(`Yes, in ${steps(found.steps)} at the least.`));
+  search({ property: exercise().property }, 'No, not from here: undo some steps', (found) => notice(`Yes, in ${steps(found.steps)} at the least.`));
 }
 
 function drawExercise() {

@@ -20,7 +20,7 @@ function place() {
   const named = !at.has('system') && LESSONS[number('lesson') ?? number('exercise')];
   return {
     system: named?.system ?? get('system'), fault: named?.fault ?? get('fault'), run: get('run'), find: get('find'), page: get('page'),
-    proof: at.has('proof'), lost: get('lost').split('.').filter(Boolean).map(Number),
+    proof: at.has('proof'),
     ...Object.fromEntries(NUMBERS.map((name) => [name, number(name)])),
   };
 }
@@ -29,21 +29,21 @@ function link(changes) {
   const at = { ...place(), ...changes };
   const parts = ['system', 'fault', 'run', 'find'].filter((name) => at[name]).map((name) => `${name}=${encodeURIComponent(at[name])}`);
   parts.push(...NUMBERS.filter((name) => at[name] != null).map((name) => `${name}=${at[name]}`));
-  if (at.lost.length) parts.push(`lost=${at.lost.join('.')}`);
   if (at.proof) parts.push('proof=1');
   return `#${parts.join('&')}`;
 }
 
 // A link that keeps nothing of the run that is shown.
-const linkAfresh = (to) => link({ fault: '', run: '', find: '', lost: [], ...Object.fromEntries(NUMBERS.map((name) => [name, null])), ...to });
+const linkAfresh = (to) => link({ fault: '', run: '', find: '', ...Object.fromEntries(NUMBERS.map((name) => [name, null])), ...to });
 
 const steps = (count) => (count === 1 ? 'one step' : `${count} steps`);
 const go = (changes) => { location.hash = link(changes); };
-const notice = (text) => { $('notice').textContent = text; };
+const notice = (...content) => $('notice').replaceChildren(...content.filter(Boolean));
 
 // In a folder without a server the engine answers in workers: one for searches, which may take long and be stopped.
 const { engine } = document.documentElement.dataset;
 const workers = {};
+let questionsToWorkers = 0;
 
 // Asks the engine. `stop` is an AbortSignal, for what may take long.
 async function ask(question, stop) {
@@ -55,13 +55,14 @@ async function ask(question, stop) {
 function askWorker(question, stop) {
   const kind = stop ? 'search' : 'story';
   const worker = workers[kind] ??= new Worker(engine, { type: 'module' });
-  const id = crypto.randomUUID();
+  const id = ++questionsToWorkers;
   return new Promise((done, fail) => {
     worker.addEventListener('message', function hear({ data }) {
       if (data.id !== id) return;
       worker.removeEventListener('message', hear);
       done(data.answer ?? { error: data.error });
     });
+    worker.onerror = () => fail(new Error(`The engine does not start. Serve ${engine} and synod.wasm beside this page, by HTTP.`));
     stop?.addEventListener('abort', () => {
       worker.terminate();
       delete workers[kind];
@@ -92,12 +93,22 @@ function leave() {
 
 // Puts a run that was found into the player, which stays at the step from which the search began.
 async function offer(found, step) {
-  history.replaceState(null, '', link({ run: found.run, step, lost: [], find: '' }));
+  history.replaceState(null, '', link({ run: found.run, step, find: '', proof: place().proof || found.proved }));
   await draw();
-  notice(`'${found.property}': ${steps(found.steps)} further, and there is no shorter way.${found.steps ? ' Press Play or Step.' : ''}`);
+  notice(`'${found.property}': ${steps(found.steps)} further, and there is no shorter way${story.cycle ? ' into the loop' : ''}.${found.steps ? ' Press Play or Step.' : ''}`);
 }
 
-// Looks for a run from the state shown.
+// Says that a search has found nothing, and what that covers.
+function tellNothing(verdict, { states, searched, unsearched }) {
+  const quoted = (names) => names.map((name) => `'${name}'`).join(', ');
+  notice(
+    `${verdict}${unsearched.length ? ' in the properties that were searched' : ''}.`,
+    ` All ${Number(states).toLocaleString('en')} states that can come after this one, within the bounds of this system, were looked at.`,
+    unsearched.length > 0 && ` Not searched, because there are too many steps to judge one by one: ${quoted(unsearched)}.`,
+    searched.length > 0 && h('details', {}, h('summary', {}, `${searched.length} properties were searched`), quoted(searched)));
+}
+
+// Looks for a run from the state shown. `nothing` is the verdict if there is none.
 async function search(aim, nothing, use = offer) {
   const step = selected();
   if (playing) stepTo(step);
@@ -114,7 +125,8 @@ async function search(aim, nothing, use = offer) {
   for (const button of document.querySelectorAll('.ask button')) button.disabled = true;
   try {
     const found = await ask({ ask: 'search', ...at(from), aim }, stopping.signal);
-    if (found.run == null) return notice(`${nothing} All ${Number(found.states).toLocaleString('en')} states that can come after this one were looked at.`);
+    if (found.needs_lost) return notice(`'${found.property}' can be violated, by a run that needs a message which is lost here. Undo the loss to see it.`);
+    if (found.run == null) return tellNothing(nothing, found);
     await use(found, step);
   } catch (error) {
     if (stopping.signal.reason === 'gone on') return;
@@ -147,8 +159,11 @@ function drawFinding(frame) {
   const own = all.filter((it) => !it.property.proved);
   const broken = own.length ? own : all;
   return h('div', { class: 'finding bad', role: 'alert' }, broken.map((it) => h('div', {},
-    h('strong', {}, `Violated: ${it.property.name}`), h('p', {}, words(it.words)))));
+    h('strong', {}, `Violated: ${it.property.name}`), h('p', {}, words(it.words)), it.property.kind === 'probe' && h('p', {}, h('small', {}, PROBE_IS)))));
 }
+
+const PROBE_IS = 'Progress needs more steps than the bounds of a system allow. So the engine goes on from this state with copies of the actors, '
+  + 'without the bounds. Those steps are not part of this run.';
 
 // The actions of the specification that a step performs, with the guards that the code upholds.
 function drawActions(frame) {
@@ -163,8 +178,8 @@ function drawAsk(frame) {
   const button = (text, onclick, main) => h('button', { type: 'button', class: main ? 'main' : null, onclick }, text);
   if (exercise()) return !isSolved() && h('div', { class: 'ask' }, button('Can it still be done from here?', tellHowFar));
   return mayAsk() && h('div', { class: 'ask' },
-    button('What can still go wrong?', () => search('wrong', 'Nothing can go wrong from here.'), !lesson() && !violations(story, frame).length),
-    button('What can still go right?', () => search('right', 'From here on it cannot go right any more.')));
+    button('What can still go wrong?', () => search('wrong', 'Nothing can go wrong from here'), !lesson() && !violations(story, frame).length),
+    button('What can still go right?', () => search('right', 'From here on it cannot go right any more')));
 }
 
 const mayAsk = () => !SAVED && story.system !== catalogue.living && !exercise() && (!lesson() || Boolean(guess()));
@@ -173,8 +188,8 @@ function drawProperties(frame) {
   const all = [
     drawActions(frame),
     h('h3', {}, 'Properties in this state'),
-    drawVerdicts(story, frame, false, mayAsk() && ((name) => search({ property: name }, `'${name}': there is no such run.`))),
-    story.properties.some((property) => property.proved) && [h('h3', {}, 'What the proof says of it'), drawVerdicts(story, frame, true, null)]];
+    drawVerdicts(story, frame, false, mayAsk() && ((name) => search({ property: name }, `'${name}': there is no such run`))),
+    story.properties.some((property) => property.proved) && [h('h3', {}, 'What the proofs say of it'), drawVerdicts(story, frame, true, null)]];
   return lesson() || exercise() ? h('details', { id: 'properties' }, h('summary', {}, 'Properties'), all) : all;
 }
 
@@ -306,6 +321,15 @@ async function fetchStory(now) {
   return true;
 }
 
+// Turns the losses of a link of 0.1.4, which names them by their numbers, into steps. False if it has none.
+function addReleasedLosses() {
+  const numbers = new URLSearchParams(location.hash.slice(1)).get('lost');
+  if (!numbers) return false;
+  const codes = numbers.split('.').map((number) => story.losses?.[number]);
+  history.replaceState(null, '', link({ run: [place().run, ...codes].filter(Boolean).join('.') }));
+  return true;
+}
+
 async function draw() {
   const now = place();
   $('tools').hidden = !now.system && !SAVED;
@@ -319,9 +343,10 @@ async function draw() {
     if (SAVED) [story, right] = SAVED[now.story] ?? SAVED[0];
     else if (!now.system) return drawPage(now.page);
     else if (!await fetchStory(now)) return;
+    if (!SAVED && addReleasedLosses()) return await draw();
     document.title = `${story.system}${story.fault ? `, ${story.fault}` : ''} – synod`;
     drawStory();
-    if (now.find) await search({ property: now.find }, `'${now.find}' holds here.`);
+    if (now.find) await search({ property: now.find }, `'${now.find}' holds here`);
   } catch (error) {
     notice(error.message);
   }
@@ -364,6 +389,22 @@ function download(name, text, type) {
   URL.revokeObjectURL(url);
 }
 
+async function copyLink() {
+  try {
+    await navigator.clipboard.writeText(location.href);
+    notice('The link is copied.');
+  } catch {
+    // Without HTTPS, only a page on localhost has that clipboard. The older way copies what is selected.
+    const field = h('input', { readonly: true, value: location.href, 'aria-label': 'The link' });
+    notice('Copy the link: ', field);
+    field.select();
+    if (document.execCommand('copy')) {
+      notice('The link is copied.');
+      $('copy').focus();
+    }
+  }
+}
+
 async function begin() {
   if (!SAVED) {
     catalogue = await ask({ ask: 'catalogue' });
@@ -381,7 +422,7 @@ async function begin() {
   // The address holds the place, so this link must not change it.
   document.querySelector('.skip').onclick = (event) => { event.preventDefault(); $('view').focus(); };
   $('proof').onchange = (event) => go({ proof: event.target.checked });
-  $('copy').onclick = async () => { await navigator.clipboard.writeText(location.href); notice('The link is copied.'); };
+  $('copy').onclick = copyLink;
   $('save').onclick = async () => download(`${savedName()}.html`, await savedPage(), 'text/html');
   $('test').onclick = () => download(`${savedName().replaceAll('-', '_')}.rs`, savedTest(), 'text/plain');
   addEventListener('hashchange', () => { pause(); leave(); draw(); });

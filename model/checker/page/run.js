@@ -63,24 +63,25 @@ function ballots(story) {
 }
 
 // The messages that were sent up to a step. Each has the step that has sent it, the steps that have heard it, and the
-// step in which it has left the network, if it has.
+// step in which it has left the network, if it has. A copy takes the place of a message that was heard or lost. If that is
+// still on its way, the two count as one.
 function flights(story, until) {
   const [all, latest] = [[], new Map()];
   story.frames.slice(0, until + 1).forEach((frame, step) => {
     latest.get(frame.heard)?.heard.push(step);
     for (const number of frame.gone) if (latest.has(number)) latest.get(number).gone = step;
     for (const message of frame.sent) {
+      const earlier = latest.get(message.number);
+      if (earlier && isOnItsWay(earlier)) continue;
+      if (earlier) earlier.gone ??= step;
       all.push({ ...message, step, heard: [], gone: null });
       latest.set(message.number, all.at(-1));
     }
   });
   // A run with a clock does not tell what the network loses. What never arrives counts as lost.
-  const isTimed = story.frames[0].at != null;
-  const arrives = new Set(story.frames.map((frame) => frame.heard));
-  const { lost } = place();
-  for (const message of all) {
-    const isLost = isTimed ? !arrives.has(message.number) : lost.includes(message.number);
-    if (isLost && !message.heard.length) message.gone ??= message.step;
+  if (story.frames[0].at != null) {
+    const arrives = new Set(story.frames.map((frame) => frame.heard));
+    for (const message of all) if (!arrives.has(message.number)) message.gone ??= message.step;
   }
   return all;
 }
