@@ -96,8 +96,8 @@ pub trait Folder: Debug + Send {
 const LARGE: u64 = 1 << 20;
 
 pub trait FileSystem: Debug + Send + Sync {
-    /// Creates a folder and its missing parents. Only the current user can read the new folders. The new folders are
-    /// durable when the call returns. Existing folders do not change.
+    /// Creates a folder and its missing parents. Only the current user can read the new folders. The whole path is
+    /// durable when the call returns, whoever has made its folders. Existing folders do not change.
     fn create(&self, path: &Path) -> io::Result<()>;
 
     /// Locks an existing folder. The error [`WouldBlock`](io::ErrorKind::WouldBlock) means that another process has
@@ -215,8 +215,19 @@ impl Directory {
 
 /// Creates a folder and its missing parents, as described at [`FileSystem::create`].
 pub fn create_private(path: &Path) -> io::Result<()> {
-    let missing = |path: &&Path| !path.is_empty() && !path.is_dir();
-    let missing: Vec<&Path> = path.ancestors().take_while(missing).collect();
+    create_and_sync(path, sync_folder)
+}
+
+fn create_and_sync(path: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
+    let path = Path::new(".").join(path);
+    let missing: Vec<&Path> = path.ancestors().take_while(|path| !path.is_dir()).collect();
+    // Whoever has made the existing folders may not have synced their names, and a power cut would then take all below
+    // them. An error means little here: such a folder may be unreadable, or on a read-only file system.
+    if let Some(Ok(existing)) = path.ancestors().nth(missing.len()).map(fs::canonicalize) {
+        for above in existing.ancestors().skip(1) {
+            let _ = sync(above);
+        }
+    }
     for path in missing.into_iter().rev() {
         match create_private_folder(path) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !path.is_dir() => {
@@ -224,8 +235,7 @@ pub fn create_private(path: &Path) -> io::Result<()> {
             }
             _ => {}
         }
-        let above = path.parent().filter(|above| !above.is_empty());
-        sync_folder(above.unwrap_or(Path::new(".")))?;
+        sync(path.parent().unwrap_or(path))?;
     }
     Ok(())
 }
@@ -507,6 +517,17 @@ impl Drop for Task {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_name_on_the_path_to_a_data_directory_is_synced_whoever_has_made_it() {
+        let existing = crate::tests::common::Temporary::new("synced-path");
+        let path = existing.join("data/leader");
+        let mut synced = Vec::new();
+        create_and_sync(&path, |folder| fs::canonicalize(folder).map(|folder| synced.push(folder)))
+            .unwrap();
+        synced.sort_by(|one, other| other.cmp(one));
+        assert_eq!(synced, Vec::from_iter(fs::canonicalize(path).unwrap().ancestors().skip(1)));
+    }
 
     /// A file whose syncs each take one permit, and fail once none is left.
     #[derive(Debug)]
