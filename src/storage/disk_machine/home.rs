@@ -10,8 +10,8 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::answers::SavedAnswers;
 use crate::env::buggify::Buggify;
@@ -28,10 +28,17 @@ pub struct Home {
     owner: u128,
     /// The highest number that a generation has had.
     last: AtomicU64,
-    /// The generation that must outlast this process; 0 for none.
-    kept: AtomicU64,
+    kept: Mutex<Kept>,
     pub(super) buggify: Buggify,
     pub(super) answers: SavedAnswers,
+}
+
+/// The generation that must outlast this process.
+#[derive(Debug)]
+struct Kept {
+    /// 0 for none.
+    generation: u64,
+    is_closed: bool,
 }
 
 fn parse(name: &str) -> Option<(u128, u64)> {
@@ -68,7 +75,8 @@ impl Home {
         }
         let last = last.map_or(0, |(_, number)| number);
         let answers = SavedAnswers::open(Arc::clone(&tree), owner);
-        Ok(Home { tree, owner, last: last.into(), kept: last.into(), buggify, answers })
+        let kept = Mutex::new(Kept { generation: last, is_closed: false });
+        Ok(Home { tree, owner, last: last.into(), kept, buggify, answers })
     }
 
     /// A home for a machine that belongs to no member. It is deleted with its last generation.
@@ -83,7 +91,7 @@ impl Home {
 
     /// The generation that was there at the start, if any.
     pub(super) fn found(&self) -> Option<u64> {
-        Some(self.kept.load(Relaxed)).filter(|generation| *generation > 0)
+        Some(self.kept().generation).filter(|generation| *generation > 0)
     }
 
     /// Creates the next generation, whose files `fill` writes.
@@ -102,15 +110,27 @@ impl Home {
         self.tree.sync_folder(self.tree.root())
     }
 
+    fn kept(&self) -> MutexGuard<'_, Kept> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes an open generation the one to keep. Deletes the former one, if that is closed already.
     pub(super) fn keep(&self, generation: u64) {
-        self.kept.store(generation, Relaxed);
+        let former = std::mem::replace(&mut *self.kept(), Kept { generation, is_closed: false });
+        if former.is_closed {
+            self.leave(former.generation);
+        }
     }
 
     /// Deletes a generation that is closed, unless it is the one to keep. What stays is deleted at the next start.
     pub(super) fn leave(&self, generation: u64) {
-        if self.kept.load(Relaxed) != generation {
-            let _ = delete(&*self.tree, &self.folder(generation));
+        let mut kept = self.kept();
+        if kept.generation == generation {
+            kept.is_closed = true;
+            return;
         }
+        drop(kept);
+        let _ = delete(&*self.tree, &self.folder(generation));
     }
 }
 
@@ -143,4 +163,26 @@ pub(super) fn bytes_in(folder: &Path) -> u64 {
         Some(if about.is_dir() { bytes_in(&entry.path()) } else { about.len() })
     });
     sizes.sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replaced_generation_is_deleted_whether_it_is_closed_before_or_after() {
+        let home = Home::temporary().unwrap();
+        let [first, second, third] = [(); 3].map(|()| home.create(|_| Ok(())).unwrap());
+        let exist = || [first, second, third].map(|generation| home.folder(generation).exists());
+        home.keep(first);
+        home.leave(first);
+        assert_eq!(exist(), [true, true, true]);
+        home.keep(second);
+        assert_eq!(exist(), [false, true, true]);
+        home.keep(third);
+        assert_eq!(exist(), [false, true, true]);
+        home.leave(second);
+        home.leave(third);
+        assert_eq!(exist(), [false, false, true]);
+    }
 }
