@@ -8,7 +8,7 @@
 //!
 //! | to | take | and then |
 //! | --- | --- | --- |
-//! | run a member | [`Member`], with a [`ClusterConfig`] | [`Event`], [`Certificates`] |
+//! | run a member | [`Member`], with a [`ClusterConfig`] | [`Events`], [`Certificates`] |
 //! | send commands | [`Client`], or [`SharedClient`] for many threads and tasks | [`Outcome`]; [`KvCommand`] and [`KvOperation`] for the key-value store |
 //! | write a state machine | [`StateMachine`], or [`DiskMachine`] for a state on disk | [`AnyStateMachine`], [`Context`] |
 //! | read the state of your own member | [`Member::reader`] | [`Reader`] |
@@ -149,7 +149,7 @@ pub use self::{
     config::{ClusterConfig, ConfigError, MemberConfig},
     env::counters::{Counters, Counts},
     host::reporter::{Metric, MetricError, Reporter},
-    member::events::Event,
+    member::events::{Event, Events},
     member::metrics::{MetricSample, MetricsReader},
     member::reader::{Look, LookError, Reader, Seen},
     member::rescue::{RescueError, Rescued},

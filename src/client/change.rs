@@ -206,8 +206,10 @@ impl Change {
     /// The next membership; `None` if the cluster already has what this change asks for.
     fn draft(&self, census: &Census) -> Result<Option<Membership>, ChangeError> {
         let (name, now) = (&self.member.name, &census.membership);
-        check_name(name, "a member").map_err(Invalid)?;
         let is_member = now.members().contains(&&**name);
+        if !is_member {
+            check_name(name, "a member").map_err(Invalid)?;
+        }
         let has_left = !is_member && now.roles.iter().any(|role| role.member == *name);
         let mut next = now.draft();
         match self.verb {

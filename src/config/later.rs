@@ -9,7 +9,7 @@ use crate::compat::{Founders, Settings};
 use crate::membership::identity::Founder;
 use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
 use crate::membership::{MemberRole, Membership};
-use crate::paxos::{LeaderId, Quorums};
+use crate::paxos::LeaderId;
 
 /// The party under which a socket knows the address with this index, if the address belongs to no known role.
 pub(crate) fn stand_in(index: usize) -> Party {
@@ -64,14 +64,6 @@ impl ClusterConfig {
     /// The same cluster with only this member in it, for reading the member's files.
     pub(crate) fn with_only(&self, member: MemberConfig) -> Self {
         self.with_members(vec![member], self.epoch())
-    }
-
-    pub(crate) fn check_addresses(&self) -> Result<(), ConfigError> {
-        let (timing, limits) = Default::default();
-        ClusterConfig { quorums: Quorums::Majority, timing, limits, ..self.clone() }
-            .to_toml()
-            .parse::<ClusterConfig>()
-            .map(drop)
     }
 
     /// The epoch whose members this configuration lists.

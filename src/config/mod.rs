@@ -1,5 +1,6 @@
 //! The configuration file of a cluster, `cluster.toml`. All members and clients read the same configuration file.
 
+mod check;
 pub mod key_file;
 pub mod key_watch;
 pub mod later;
@@ -184,11 +185,14 @@ pub const MAX_FILE: usize = 1 << 20;
 
 pub const MAX_MEMBERS: usize = 128;
 
-/// An error in a configuration file.
+/// The largest value of a limit that counts instances or commands.
+const MAX_COUNT: u64 = 1 << 20;
+
+/// An error in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("line {line}: {what}")]
+#[error("{}{what}", if *.line == 0 { String::new() } else { format!("line {}: ", .line) })]
 pub struct ConfigError {
-    /// The line with the error, counted from 1.
+    /// The line with the error, counted from 1; 0 if the configuration was made in code.
     pub line: usize,
     /// A text that says what is wrong and how to correct the file.
     pub what: String,
@@ -501,10 +505,10 @@ impl File<'_> {
     fn limits(&self, written: &WrittenLimits) -> Result<Limits, ConfigError> {
         let (least, most) = (MAX_REPLY as u64, (MAX_REPLY as u64) << 20);
         let limits = Limits {
-            window: self.within(&written.window, 1..=1 << 20)?,
-            waiting: self.within(&written.waiting, 1..=1 << 20)?,
-            client_window: self.within(&written.client_window, 1..=1 << 20)?,
-            lease: self.within(&written.lease, 1..=1 << 20)?,
+            window: self.within(&written.window, 1..=MAX_COUNT)?,
+            waiting: self.within(&written.waiting, 1..=MAX_COUNT as usize)?,
+            client_window: self.within(&written.client_window, 1..=MAX_COUNT)?,
+            lease: self.within(&written.lease, 1..=MAX_COUNT)?,
             // The upper limit is enough for a reply of the maximum size at each instance of the longest lease.
             reply_bytes: self.within(&written.reply_bytes, least..=most)?,
             snapshot: self.within(&written.snapshot, 1..=1 << 40)?,

@@ -34,7 +34,7 @@ use crate::storage::journal::Journal;
 use crate::storage::journal::disk::{
     DiskJournal, JournalError, Recovered, create, create_to_join, is_made,
 };
-use crate::storage::journal::identity::{JournalId, Label, PANICS};
+use crate::storage::journal::identity::{IDENTITY, JournalId, Label, PANICS};
 use crate::storage::journal::peers::Peers;
 use crate::storage::journal::segment::SEGMENT;
 use crate::storage::recording::Recorder;
@@ -130,6 +130,12 @@ impl<'a> Installation<'a> {
                 .map_err(|source| MemberError::Journal { path, source })?;
         }
         Ok(())
+    }
+
+    /// Returns true if any role has a journal.
+    pub(super) fn has_journals(&self) -> bool {
+        let folder = |kind| self.environment.look_at_folder(&self.path(kind));
+        self.roles().any(|(kind, _)| folder(kind).length(IDENTITY).is_ok())
     }
 
     /// Creates the missing journals of a member that joins a running cluster.

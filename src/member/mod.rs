@@ -27,7 +27,7 @@ use thiserror::Error;
 pub use self::error::MemberError;
 #[cfg(feature = "full")]
 pub use self::error::StartError;
-use self::events::{Announcer, Event, News};
+use self::events::{Announcer, Event, Events, News, try_next};
 pub use self::installation::{Installation, PreparedRole};
 use self::metrics::MetricsReader;
 use self::reader::Reader;
@@ -36,7 +36,7 @@ use crate::client::SharedClient;
 use crate::client::driver::ClientError;
 use crate::client::net::Net;
 use crate::compat::HostError;
-use crate::config::{ClusterConfig, MemberConfig};
+use crate::config::{ClusterConfig, ConfigError, MemberConfig};
 use crate::env::panics::wrap_hook;
 use crate::env::{Environment, LONGEST};
 use crate::host::prepared::Prepared;
@@ -80,7 +80,7 @@ fn upgrade_delay(speaks: u8) -> Duration {
 /// let config = ClusterConfig::from_bytes(&std::fs::read("local/cluster.toml")?)?;
 /// let machine = AnyStateMachine::new(KvStore::default());
 /// let member = Member::start(&config, Path::new("local"), "n1", &machine)?;
-/// for event in member.events() {
+/// for event in member.subscribe() {
 ///     println!("{event:?}");
 /// }
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -89,7 +89,8 @@ fn upgrade_delay(speaks: u8) -> Duration {
 pub struct Member {
     name: String,
     roles: Vec<RunningRole>,
-    events: Receiver<Event>,
+    /// The listener that all callers of [`Member::events`] share.
+    events: Events,
     news: News,
     desk: Option<Arc<Desk>>,
     reporter: Reporter,
@@ -138,8 +139,9 @@ impl Conditions {
 
 impl Member {
     /// Creates all missing or unfinished journals of a member that has never run. Relative paths in the configuration
-    /// start at the folder `base`.
+    /// start at the folder `base`. A configuration that was changed in code must pass the checks of a file.
     pub fn create(config: &ClusterConfig, base: &Path, name: &str) -> Result<(), MemberError> {
+        config.check().map_err(invalid)?;
         Installation::new(config, base, name, &Environment::system())?.create_journals()
     }
 
@@ -147,7 +149,12 @@ impl Member {
     /// this before every start. With new journals, the member votes for nothing until a [`Change`](crate::Change) names
     /// it.
     pub fn join(config: &ClusterConfig, base: &Path, name: &str) -> Result<(), MemberError> {
-        Installation::new(config, base, name, &Environment::system())?.create_to_join()
+        let environment = Environment::system();
+        let installation = Installation::new(config, base, name, &environment)?;
+        if !installation.has_journals() {
+            config.check_changeable().map_err(invalid)?;
+        }
+        installation.create_to_join()
     }
 
     /// Starts all roles of a member, each with the state from its journal. The member applies commands to the state
@@ -192,8 +199,14 @@ impl Member {
         conditions.without.iter().try_for_each(|other| config.member(other).map(drop))?;
         let keys = config.member_keys(base, installation.member);
         let keys = keys.map_err(|error| MemberError::Unknown(error.to_string()))?;
-        let (mut roles, mut events, news) = (Vec::new(), None, News::default());
+        let mut roles = Vec::new();
+        let news = News::default();
+        let events = news.subscribe();
         let prepared = installation.prepare_all(machine, &conditions.without)?;
+        // A member that has run may have data, which no setting must put out of reach.
+        if prepared.iter().all(|(_, role)| role.recovered.entries == 0) {
+            config.check_changeable().map_err(invalid)?;
+        }
         // All sockets are open before any role starts, so that the roles receive each other's handshakes.
         let sockets = config.bind_all(installation.member, &keys)?.into_iter().map(Arc::new);
         for ((kind, mut prepared), socket) in prepared.into_iter().zip(sockets) {
@@ -203,8 +216,8 @@ impl Member {
                 gossip.upgrade_delay = upgrade_delay(speaks);
                 let role = (role_name, installation.path(kind));
                 let memory = config.memory_allows(installation.member);
-                let announcer = Announcer::new(config, role, memory, &socket, &news);
-                events.get_or_insert_with(|| announcer.events.clone());
+                let announcer =
+                    Announcer::new(config, role, memory, &socket, &news, roles.is_empty());
                 gossip.observer = Some(Box::new(announcer));
             }
             roles.push((kind, prepared, socket));
@@ -237,7 +250,7 @@ impl Member {
         Ok(Member {
             name: name.to_owned(),
             roles,
-            events: events.unwrap_or_else(crossbeam_channel::never),
+            events,
             news,
             desk,
             reporter,
@@ -248,19 +261,33 @@ impl Member {
         })
     }
 
-    /// A channel with one event at the start, and one whenever the primary, the members or the epoch change. The member
-    /// never waits for the reader: it keeps the last 64 events. The channel closes when the member ends.
-    pub fn events(&self) -> &Receiver<Event> {
-        &self.events
+    /// Adds a listener. It gets the current state as its first event, and then one whenever the primary, the members or
+    /// the epoch change.
+    pub fn subscribe(&self) -> Events {
+        self.news.subscribe()
     }
 
-    /// The next of the [events](Member::events), for a task under any async runtime; `None` once the member has ended.
-    /// The future does not borrow the member, and loses no event if it is dropped.
+    /// Returns the channel of one listener, which has subscribed at the start, and which all callers share.
+    #[deprecated(note = "call `Member::subscribe`, once for each listener")]
+    pub fn events(&self) -> &Receiver<Event> {
+        self.events.channel()
+    }
+
+    /// Waits for the next event of that shared listener; `None` once the member has ended. If other tasks take the events
+    /// while this future exists, it returns the last of them. It does not borrow the member.
+    #[deprecated(note = "call `Member::subscribe`, once for each listener")]
     pub fn next_event(&self) -> impl Future<Output = Option<Event>> + Send + use<> {
-        let (events, bell) = (self.events.clone(), self.news.bell.clone());
-        let next = move || match events.try_recv() {
-            Err(TryRecvError::Empty) => None,
-            event => Some(event.ok()),
+        let shared = self.events.channel().clone();
+        let own = self.subscribe();
+        let _current = own.channel().try_recv();
+        let bell = self.news.bell.clone();
+        let next = move || {
+            // The shared listener gets each event first. So read it second, or one task could get an event twice.
+            let missed = own.channel().try_iter().last();
+            match try_next(&shared) {
+                None | Some(None) if missed.is_some() => Some(missed),
+                next => next,
+            }
         };
         async move { bell.until(next).await }
     }
@@ -385,6 +412,10 @@ impl Member {
         let ended = self.stop().into_iter().map(|(kind, ended)| FailedRole::new(kind, ended));
         ended.filter(|role| !matches!(role.end, End::Stopped)).collect()
     }
+}
+
+fn invalid(error: ConfigError) -> MemberError {
+    MemberError::Unknown(format!("the configuration is wrong: {error}"))
 }
 
 fn warn_if_open(name: &str, keys: &Keyring) {

@@ -126,13 +126,14 @@ pub struct Founder {
 impl Founder {
     /// Reads a name and its roles, such as "n1 leader acceptor".
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let (name, roles) = text.split_once(' ').unwrap_or((text, ""));
-        let member = Founder {
-            name: name.to_owned(),
-            leader: roles.contains("leader"),
-            acceptor: roles.contains("acceptor"),
-        };
-        (member.to_string() == text).then_some(member)
+        // Read from the end, because a program may have founded its cluster with a space in a name.
+        let before_acceptor = text.strip_suffix(" acceptor");
+        let rest = before_acceptor.unwrap_or(text);
+        let before_leader = rest.strip_suffix(" leader");
+        let name = before_leader.unwrap_or(rest).to_owned();
+        let member =
+            Founder { name, leader: before_leader.is_some(), acceptor: before_acceptor.is_some() };
+        (member.leader || member.acceptor || !text.contains(' ')).then_some(member)
     }
 }
 
@@ -408,8 +409,9 @@ mod tests {
 
     use super::*;
 
+    /// Programs have founded clusters with spaces and dots in their names.
     fn names() -> impl Strategy<Value = String> {
-        "[a-zA-Z0-9_-]{1,32}"
+        "[a-zA-Z0-9_. -]{1,32}"
     }
 
     fn identities() -> impl Strategy<Value = ClusterIdentity> {

@@ -8,9 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::common::{Cluster, three_members};
+use super::common::{Cluster, Temporary, three_members};
 use super::machines::Sizes;
 use super::members::run;
+use crate::env::Environment;
+use crate::member::Installation;
 use crate::model::lab::processes::free_ports;
 use crate::storage::disk_machine::OnDisk;
 use crate::storage::snapshots::{PREFIX, is_snapshot};
@@ -435,4 +437,80 @@ fn the_folder_of_a_view_outlasts_its_machine() {
     assert!(folder.exists());
     drop(place);
     assert!(!folder.exists());
+}
+
+#[test]
+fn a_configuration_from_code_is_checked_as_a_file_is() {
+    type Mistake = fn(&mut ClusterConfig);
+    let in_identity: [(Mistake, &str); 3] = [
+        (
+            |config| config.members[1].name = "node 0".to_owned(),
+            "'node 0' cannot be the name of a member",
+        ),
+        (|config| config.cluster = "a.b".to_owned(), "'a.b' cannot be the name of a cluster"),
+        (|config| config.limits.lease = 1, "take a lease of at least"),
+    ];
+    let elsewhere: [(Mistake, &str); 4] = [
+        (|config| config.members[1].data = "data/n1".into(), "data = \"data/n1\" is given twice"),
+        (|config| config.limits.window = 0, "window = 0: 0: take 1 to"),
+        (|config| config.datagram = Some(10), "datagram = 10"),
+        (|config| config.timing.heartbeat = Some(WITHIN..WITHIN), "take an election of at least"),
+    ];
+    let mut good = three_members("checked");
+    good.set_store_limit(u64::MAX);
+    let base = Temporary::new("checked");
+    let refuses = |(mistake, words): (Mistake, &str),
+                   call: &dyn Fn(&ClusterConfig) -> Result<(), MemberError>| {
+        let mut config = good.clone();
+        mistake(&mut config);
+        let error = call(&config).unwrap_err().to_string();
+        assert!(error.contains(words) && !error.contains("line "), "{error}");
+    };
+    for case in in_identity.into_iter().chain(elsewhere) {
+        refuses(case, &|config| Member::create(config, &base, "n1"));
+    }
+    for case in elsewhere {
+        refuses(case, &|config| Member::join(config, &base, "n1"));
+    }
+    assert!(!base.join("data").exists());
+    Member::create(&good, &base, "n1").unwrap();
+    for case in elsewhere {
+        refuses(case, &|config| {
+            Member::start(config, &base, "n1", &AnyStateMachine::default()).map(drop)
+        });
+    }
+}
+
+#[test]
+fn a_cluster_that_was_founded_without_a_check_opens_again() {
+    let mut config = three_members("unchecked");
+    config.limits.snapshot = 1;
+    for (number, member) in config.members.iter_mut().enumerate() {
+        member.name = format!("shop.node {number}");
+    }
+    let folder = Temporary::new("unchecked");
+    for member in &config.members {
+        let environment = Environment::system();
+        Installation::new(&config, &folder, &member.name, &environment)
+            .unwrap()
+            .create_journals()
+            .unwrap();
+    }
+    let machine = AnyStateMachine::new(Sizes::default());
+    let mut cluster = Cluster { config, members: Vec::new(), machine, folder };
+    cluster.start_all();
+    done(&mut Client::new(&cluster.config).unwrap(), b"one");
+    Change::hand_over("shop.node 2").apply(&cluster.config, WITHIN, |_| {}).unwrap();
+    cluster.stop();
+
+    cluster.config.limits.waiting = 1 << 21;
+    Member::join(&cluster.config, &cluster.folder, "shop.node 0").unwrap();
+    cluster.members = vec![cluster.member(0), cluster.member(1)];
+    let sizes = cluster.members[0].reader::<Sizes>().current().wait(WITHIN).unwrap();
+    assert!(sizes.0.contains(&"3".to_owned()));
+    let mut new = cluster.config.members[2].clone();
+    new.name = "n4".to_owned();
+    assert!(cluster.config.with_member(new.clone()).is_ok());
+    new.name = "n.4".to_owned();
+    assert!(cluster.config.with_member(new).is_err());
 }

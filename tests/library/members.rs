@@ -148,7 +148,8 @@ fn a_program_adds_and_removes_members_and_hears_of_it() {
         list.config.listed()
     );
 
-    let mut events = std::iter::repeat_with(|| member.events().recv_timeout(WITHIN).unwrap());
+    let listener = member.subscribe();
+    let mut events = std::iter::repeat_with(|| listener.channel().recv_timeout(WITHIN).unwrap());
     let led =
         events.find(|it| it.epoch == 2 && it.primary.as_ref().is_some_and(|name| name != "n1"));
     assert_eq!(led.unwrap().members, ["n2", "n3", "n4"]);
