@@ -134,8 +134,8 @@ pub enum KvExpiry {
     Never,
     /// After this time. The primary has not started the timer yet.
     After(Duration),
-    /// At this time since 1970, by the cluster's time. It is the primary's clock, without the steps that
-    /// this clock has made while keys had timers.
+    /// At this time since 1970, by the clock of the timers. That is the primary's clock, without the steps and the
+    /// outages of the cluster while keys had timers.
     At(Duration),
 }
 

@@ -3,6 +3,8 @@
 //! The store reads no clock. A write only numbers its timer. Once the primary has applied the write, it proposes a
 //! command with its time that starts the timer, and later one that deletes the key. So all leaders delete a key at the
 //! same instance. However long these commands are delayed, a key does not expire early.
+//!
+//! That time is not the date: it stands still while no leader runs. The host keeps it, by stamps in the log.
 
 use std::slice;
 use std::time::Duration;
@@ -11,6 +13,7 @@ use super::batch::{BatchBuilder, KvExpiry, KvOperation};
 use super::kv::Bytes;
 use super::shared_map::SharedMap;
 use crate::paxos::RestoreError;
+use crate::paxos::machine::timer_lag::timer_time;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Timers {
@@ -114,8 +117,8 @@ impl Timers {
     }
 
     /// The batches that start the new timers, and delete the expired keys.
-    pub(super) fn due(&self, time: u64) -> impl Iterator<Item = Bytes> {
-        let mut operations = self.operations(time).into_iter().flatten().peekable();
+    pub(super) fn due(&self, date: u64) -> impl Iterator<Item = Bytes> {
+        let mut operations = self.operations(date).into_iter().flatten().peekable();
         std::iter::from_fn(move || {
             operations.peek()?;
             let mut batch = BatchBuilder::default();
@@ -125,10 +128,11 @@ impl Timers {
     }
 
     /// `None` without timers.
-    fn operations(&self, time: u64) -> Option<impl Iterator<Item = KvOperation>> {
+    fn operations(&self, date: u64) -> Option<impl Iterator<Item = KvOperation>> {
         if self.queue.len() == 0 {
             return None;
         }
+        let time = timer_time(date);
         let (first, _) = Timer::decode(self.queue.iter().next()?.0)?;
         let start =
             (first.number < RUNNING).then_some(KvOperation::Start { timers: self.count, time });

@@ -138,6 +138,9 @@ impl Executor {
     ) -> bool {
         if let Some(time) = command.time() {
             self.sessions.tick(instance, time, lease);
+            if let Some(stamp) = command.stamp() {
+                self.sessions.time.set_stamp(instance, stamp, command.id.client.lease_start);
+            }
             self.machine.set_time(instance, self.sessions.time.now());
             return false;
         }

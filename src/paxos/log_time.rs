@@ -31,6 +31,13 @@ pub fn tick_interval(lease: u64) -> Option<u64> {
     Some(lease / 16).filter(|interval| *interval >= 4)
 }
 
+/// The time by which keys expire, as a tick has recorded it. Only the host reads it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Stamp {
+    pub instance: Instance,
+    pub millis: u64,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogTime {
     /// The ticks within the last [`LEASE_TIME`], each with its instance and the highest time so far.
@@ -39,6 +46,9 @@ pub struct LogTime {
     /// Leases that began at this instance or later have not ended; `None` before the first tick.
     /// Invariant: this instance only grows.
     held: Option<Instance>,
+    /// The last stamp; `None` while no key has a timer. Snapshot files store it separately.
+    #[serde(skip)]
+    pub stamp: Option<Stamp>,
 }
 
 impl LogTime {
@@ -68,6 +78,14 @@ impl LogTime {
         {
             self.ticks.pop_front();
             self.release(oldest);
+        }
+    }
+
+    /// Executes the stamp of the tick at this instance, whose primary has known the log before `known`.
+    pub(super) fn set_stamp(&mut self, instance: Instance, millis: Option<u64>, known: Instance) {
+        // A deposed primary's tick may be chosen long after it was proposed. Its time could end its successor's timers.
+        if self.stamp.is_none_or(|last| last.instance < known) {
+            self.stamp = millis.map(|millis| Stamp { instance, millis });
         }
     }
 
@@ -149,6 +167,20 @@ mod tests {
         assert!(is_remembered(5, u64::MAX), "an outage costs no lease");
         assert!(is_remembered(100, 0), "the clock goes back");
         assert!(!is_remembered(MOST_TICKS, 1000), "the clock stands still");
+    }
+
+    #[test]
+    fn a_stamp_counts_only_if_its_primary_has_known_the_last_one() {
+        let mut log = Log::new(16);
+        let mut stamp = |millis, known| {
+            log.add(&Command::tick(1000, Instance(known)).stamped(millis));
+            log.executor.sessions().time.stamp.map(|stamp| stamp.millis)
+        };
+        assert_eq!(stamp(Some(7), 0), Some(7));
+        assert_eq!(stamp(Some(900), 0), Some(7));
+        assert_eq!(stamp(None, 0), Some(7));
+        assert_eq!(stamp(Some(5), 1), Some(5));
+        assert_eq!(stamp(None, 4), None);
     }
 
     proptest! {

@@ -7,6 +7,7 @@ mod any;
 mod checkpointed;
 mod defaults;
 mod skipped;
+pub(crate) mod timer_lag;
 
 use std::fmt;
 use std::sync::Arc;
@@ -216,7 +217,8 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     }
 
     /// Returns a checksum of the whole state. Leaders compare their digests at one place in the log, so that a state
-    /// machine that is not deterministic is noticed. They report a difference, and go on serving.
+    /// machine that is not deterministic is noticed. A leader serves nobody while more than half of the voting leaders
+    /// agree on another digest.
     ///
     /// Equal states must have equal digests on every machine, and after a [`restore`](StateMachine::restore).
     /// `std`'s `Hash` does not promise that. To compute digests in another way, roll out a new

@@ -224,6 +224,10 @@ const LOCAL: u64 = 1;
 /// With this number, a follower asks another one to relay a local read. Leaders before 0.1.4 take it for an ordinary read.
 const RELAYED: u64 = 2;
 
+/// With this bit in the sequence number of a tick, the lower bits are a [stamp](super::log_time::Stamp), or zero to end
+/// the stamps.
+const STAMPED: u64 = 1 << 62;
+
 impl Command {
     /// A read that the leader which gets it answers from its own state. Without a query, the answer only names the end
     /// of the log.
@@ -239,6 +243,12 @@ impl Command {
     /// A tick with this time, in milliseconds since 1970. The log ends at `end`.
     pub(crate) fn tick(time: u64, end: Instance) -> Self {
         Command::own(CLOCK, end, &time.to_le_bytes())
+    }
+
+    /// Adds the time of the timers to a tick; `None` if no timer is left.
+    pub(crate) fn stamped(self, time: Option<u64>) -> Self {
+        let sequence = STAMPED | time.unwrap_or(0);
+        Command { id: RequestId { sequence, ..self.id }, acknowledged: sequence, ..self }
     }
 
     /// The command that activates a version of the state machine. The log ends at `end`.
@@ -331,6 +341,12 @@ impl CommandRef<'_> {
     pub fn time(&self) -> Option<u64> {
         let time = || self.payload.try_into().map_or(0, u64::from_le_bytes);
         (self.id.client.number == CLOCK).then(time)
+    }
+
+    /// Returns what [`Command::stamped`] has added to a tick; `None` for a plain tick.
+    pub(crate) fn stamp(&self) -> Option<Option<u64>> {
+        let time = self.id.sequence.checked_sub(STAMPED)?;
+        Some((time > 0).then_some(time))
     }
 }
 

@@ -25,10 +25,12 @@ pub fn missing(cluster: &Cluster, checkers: &Checkers) -> Option<String> {
     if cluster.leaders().any(|leader| leader.learner().known_until() > ends[0]) {
         return Some("a leader has not applied all that it knows to be chosen".to_owned());
     }
-    let expires_keys =
-        checkers.expectations.queries.is_none() && !checkers.expectations.has_wrong_time;
-    let has_locks =
-        |leader: &leader::State| !leader.executor().machine().due(u64::MAX / 2, 1).is_empty();
+    let expires_keys = checkers.expectations.queries.is_none();
+    let has_locks = |leader: &leader::State| {
+        let executor = leader.executor();
+        executor.sessions().time.stamp.is_some()
+            || !executor.machine().due(u64::MAX / 2, 1).is_empty()
+    };
     if expires_keys && cluster.leaders().any(has_locks) {
         return Some("a lock has not expired".to_owned());
     }

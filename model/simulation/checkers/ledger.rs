@@ -177,12 +177,11 @@ impl Ledger {
         }
     }
 
-    /// Applies the log to this machine, and checks all claims. `slack` is the longest round trip, or `None` if a wrong
-    /// clock may let keys expire early.
+    /// Applies the log to this machine, and checks all claims. `slack` is the longest round trip.
     pub(super) fn audit(
         &mut self,
         mut machine: AnyStateMachine,
-        slack: Option<Duration>,
+        slack: Duration,
     ) -> Result<(), Failure> {
         self.claims.sort_by_key(|claim| claim.until);
         let mut claims = self.claims.iter().peekable();

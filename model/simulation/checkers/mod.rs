@@ -72,8 +72,6 @@ pub struct Expectations {
     /// The queries by which the states of a user's machine are compared, or none to compare its snapshots. `None` for
     /// the key-value store.
     pub queries: Option<Arc<[Vec<u8>]>>,
-    /// True if a wrong clock may let keys expire at any time.
-    pub has_wrong_time: bool,
     /// The size of the largest command, in bytes.
     pub largest_command: usize,
     /// The time in which the cluster is overloaded, and has no other trouble.
@@ -201,7 +199,6 @@ impl Checkers {
             });
         }
         let round_trip = cluster.settings.network.longest_round_trip();
-        let slack = (!self.expectations.has_wrong_time).then_some(round_trip);
-        self.ledger.audit(cluster.new_state_machine(), slack)
+        self.ledger.audit(cluster.new_state_machine(), round_trip)
     }
 }

@@ -32,12 +32,12 @@ pub fn is_below_prefix(command: &[u8]) -> bool {
 pub(super) struct PlainStore {
     /// Each value, with the time until which it must stay if it expires.
     entries: BTreeMap<Bytes, (Bytes, Option<Time>)>,
-    /// The longest round trip, or `None` if a wrong clock may let keys expire early.
-    slack: Option<Duration>,
+    /// The longest round trip.
+    slack: Duration,
 }
 
 impl PlainStore {
-    pub(super) fn new(slack: Option<Duration>) -> Self {
+    pub(super) fn new(slack: Duration) -> Self {
         PlainStore { entries: BTreeMap::new(), slack }
     }
 
@@ -141,7 +141,7 @@ impl PlainStore {
         let early = until
             .ok_or_else(|| format!("the key {name} expires without a lifetime"))?
             .saturating_sub(at);
-        match self.slack.is_some_and(|slack| early > EARLY + slack) {
+        match early > EARLY + self.slack {
             true => Err(format!("the key {name} expires {early:?} early")),
             false => Ok(()),
         }

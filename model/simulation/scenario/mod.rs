@@ -29,7 +29,6 @@ use super::cluster::settings::{SLOW_SYNC, Settings, Timing};
 use super::faults::fault::{Fault, Planned};
 use super::random::one_in;
 use crate::env::buggify::Buggify;
-use crate::host::time_slice::SLICE;
 use crate::paxos::Limits;
 
 #[derive(Clone, Debug)]
@@ -120,20 +119,9 @@ impl Scenario {
     }
 
     pub fn expectations(&self) -> Expectations {
-        // A wall clock that jumps does no harm only as long as leaders hear each other.
-        let is_harmless = |fault: &Fault| {
-            matches!(fault, Fault::Step(..) | Fault::RotateKeys | Fault::OldProgram(_))
-        };
-        let may_miss_each_other = self.has(|fault| !is_harmless(fault))
-            || self.cluster.slowest_sync() >= SLOW_SYNC
-            || self.cluster.slowest_apply() >= SLICE
-            || self.cluster.has_spares();
         let is_surge_checked = self.load.surge.as_ref().is_some_and(|surge| surge.is_checked);
         Expectations {
             queries: self.queries.clone(),
-            has_wrong_time: may_miss_each_other
-                && self.theme != Theme::Clocks
-                && self.has(|fault| matches!(fault, Fault::Step(..))),
             largest_command: self.load.mix.largest_command(),
             steady_surge: is_surge_checked.then_some(surge::STEADY),
         }

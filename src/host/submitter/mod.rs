@@ -4,7 +4,8 @@
 //!
 //! The protocol has no clock, so the host creates these commands and gives them to the leader:
 //!
-//! - A [**tick**](crate::paxos::log_time) writes the [cluster's time](steady) into the log.
+//! - A [**tick**](crate::paxos::log_time) writes the [cluster's time](steady) into the log. While keys have timers,
+//!   some ticks also carry a **stamp** with [the time of these timers](timer_clock).
 //! - A [**due command**](crate::StateMachine::due) is one that the state machine asks for at a
 //!   certain time, for example to expire keys.
 //! - An [**election command**](crate::StateMachine::elected) tells the state machine which member
@@ -14,6 +15,7 @@
 pub mod clock_file;
 mod rollout;
 mod steady;
+mod timer_clock;
 
 use std::time::Duration;
 
@@ -22,6 +24,7 @@ use stateright::actor::Id;
 use self::clock_file::ClockFile;
 use self::rollout::Rollout;
 use self::steady::{Now, SteadyClock};
+use self::timer_clock::TimerClock;
 use super::outbox::{Input, Outbox, Parcel};
 use super::view::View;
 use crate::env::Environment;
@@ -31,6 +34,7 @@ use crate::membership::party::Party;
 use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::log_time::{RESOLUTION, tick_interval};
 use crate::paxos::machine::LEAST_DUE;
+use crate::paxos::machine::timer_lag::with_timer_lag;
 use crate::paxos::{Command, Instance, Invariants, RequestId, Stance, Timer, holds};
 use crate::status::{ClockConcerns, Clocks, Report, StatusRequest, offset_in_words};
 
@@ -43,12 +47,13 @@ const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
 #[derive(Debug)]
 pub struct Submitter {
     clock: SteadyClock,
+    timer_clock: TimerClock,
     rollout: Rollout,
     /// The end of the log when this leader last created a tick (a log entry with the time).
     last_tick_end: Instance,
     /// The time that this leader wrote into its last tick (a log entry with the time).
     last_tick_time: u64,
-    /// The id of the last submitted command that the state machine itself had scheduled, such as the expiry of a key.
+    /// The id of the last submitted command that the state machine itself had scheduled, or of a later stamp.
     last_due_id: RequestId,
     /// When the state machine's scheduled commands (such as key expiry) were last submitted; 0 if more may follow
     /// without a pause.
@@ -73,6 +78,7 @@ impl Submitter {
     pub fn new(environment: &Environment, file: Option<ClockFile>) -> Self {
         Submitter {
             clock: SteadyClock::new(Now::of(environment), file),
+            timer_clock: TimerClock::default(),
             rollout: Rollout::default(),
             last_tick_end: Instance(0),
             last_tick_time: 0,
@@ -168,7 +174,14 @@ impl Submitter {
         {
             out.send(to, Parcel::StatusRequest(StatusRequest::Clocks(own_question)));
         }
-        Some(Report::Clocks(self.clock.answer(question, view.is_primary(), now)))
+        let mut clocks = self.clock.answer(question, view.is_primary(), now);
+        // A client asks in order to tell how long a key has left.
+        if Party::of(to) == Party::Client
+            && let Some(millis) = self.timer_clock.millis(view.now)
+        {
+            clocks.time = Some(Duration::from_millis(millis));
+        }
+        Some(Report::Clocks(clocks))
     }
 
     pub(super) fn on_report(&mut self, from: Party, report: &Report, view: View<'_>) {
@@ -312,6 +325,16 @@ impl Submitter {
         }
     }
 
+    /// Submits a tick with this time of the timers, or one that ends the stamps. Due commands wait for it.
+    fn submit_stamp(&mut self, millis: Option<u64>, view: View<'_>, out: &mut Outbox) {
+        let tick = self.tick(view).stamped(millis);
+        if let Some(millis) = millis {
+            self.timer_clock.on_proposed(millis, view);
+        }
+        self.last_due_id = tick.id;
+        out.submit(Input::Own(tick));
+    }
+
     /// Asks the state machine which commands are due now, such as the expiry of keys, and submits them as one group.
     /// Does nothing while the previous group is pending or very recent.
     ///
@@ -320,6 +343,7 @@ impl Submitter {
     /// clients.
     pub(super) fn submit_due(&mut self, window: usize, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader() else { return };
+        self.timer_clock.follow(view);
         if !leader.is_current() || leader.is_pending(self.last_due_id) {
             return;
         }
@@ -332,7 +356,17 @@ impl Submitter {
         if self.clock.is_settling(view.now) {
             return;
         }
-        let due = leader.executor().machine().due(time, self.due_bytes.clamp(1, 2 * window));
+        let timer_time = self.timer_clock.millis(view.now).unwrap_or(time);
+        let lag = time.checked_signed_diff(timer_time).unwrap_or_default();
+        let max_bytes = self.due_bytes.clamp(1, 2 * window);
+        let (due, has_timers) =
+            with_timer_lag(lag, || leader.executor().machine().due(time, max_bytes));
+        // A state machine that has commands of its own may not have asked its store, which may still have timers.
+        let is_store_asked = has_timers || due.is_empty();
+        if is_store_asked && self.timer_clock.is_stamp_due(has_timers, view) {
+            self.submit_stamp(has_timers.then_some(timer_time), view, out);
+            return;
+        }
         let bytes: usize = due.iter().map(|payload| payload.len().max(LEAST_DUE)).sum();
         self.due_bytes = 2 * bytes;
         if due.is_empty() {

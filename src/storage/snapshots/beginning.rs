@@ -19,8 +19,10 @@ use super::Origin;
 use super::snapshot_dir::{Observer, SnapshotError, SnapshotFile, Stored};
 use crate::machine::Machine;
 use crate::membership::identity::{ClusterId, ClusterIdentity, StateDigest};
+use crate::paxos::executor::Sessions;
 use crate::paxos::learner::Learner;
-use crate::paxos::{AnyStateMachine, Command, Decree, Instance, Retention, Snapshot};
+use crate::paxos::log_time::Stamp;
+use crate::paxos::{AnyStateMachine, Command, Decree, Epoch, Instance, Retention, Snapshot};
 use crate::storage::history_hash::Chain;
 
 /// No cluster that begins with a given state decides an instance below this one.
@@ -61,9 +63,11 @@ impl SnapshotFile {
         observe: Observer<'_>,
     ) -> Result<Stored, SnapshotError> {
         let first = Instance((begins.0 >> 64) as u64);
-        let (first, applied, time) = match begins {
-            _ if begins == self.digest() => (BEGINNING, 0, 0),
-            _ if begins == self.begins_at(first) => (first, self.applied(), self.time()),
+        let (first, applied, time, stamp) = match begins {
+            _ if begins == self.digest() => (BEGINNING, 0, 0, None),
+            _ if begins == self.begins_at(first) => {
+                (first, self.applied(), self.time(), self.stamp())
+            }
             _ => {
                 let found = self.digest();
                 let words = format!("it has state {found}, and the cluster begins with another");
@@ -80,13 +84,15 @@ impl SnapshotFile {
         log.learn(until, &[decree].into_iter().collect());
         chain.follow(&log, first);
         let machine = Arc::new(self.machine_observed(machine, observe)?);
-        let (sessions, epoch) = Default::default();
+        let mut sessions = Sessions::default();
+        // Keys keep the time that they had left.
+        sessions.time.stamp = stamp.map(|stamp| Stamp { instance: until, ..stamp });
         if machine.is_ahead_of(first) {
             let words =
                 "a state machine on disk needs the value of `begins(now)`, and not its digest";
             return Err(SnapshotError::Foreign(words.to_owned()));
         }
-        let before = Snapshot { until, applied, sessions, machine, epoch };
+        let before = Snapshot { until, applied, sessions, machine, epoch: Epoch::default() };
         Ok(Stored { snapshot: Arc::new(before.followed_by(&log, retention)), chain: chain.end() })
     }
 }
@@ -145,7 +151,6 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     use super::*;
-    use crate::paxos::executor::Sessions;
     use crate::storage::disk_machine::DiskError;
     use crate::tests::common::Temporary;
 
@@ -156,7 +161,10 @@ mod tests {
         let (at, machine) = (Instance(499), Arc::default());
         let (sessions, epoch) = Default::default();
         let mut log = Learner::after(at);
-        log.learn(at, &[Decree::Command(Command::tick(77, at))].into_iter().collect());
+        log.learn(
+            at,
+            &[Decree::Command(Command::tick(77, at).stamped(Some(66)))].into_iter().collect(),
+        );
         let before = Snapshot { until: at, applied: 3, sessions, machine, epoch };
         let snapshot = Arc::new(before.followed_by(&log, RETENTION));
         let cluster = ClusterIdentity {
@@ -187,6 +195,7 @@ mod tests {
             let Stored { snapshot, chain } = begin(&file, begins).unwrap();
             let found = (snapshot.until.0, snapshot.applied, snapshot.sessions.time.now());
             assert_eq!(found, (first, 3, 77));
+            assert_eq!(snapshot.sessions.time.stamp.map(|stamp| stamp.millis), Some(66));
             assert_eq!(chain.invariants(snapshot.until), Ok(()));
             assert!(begin(&file, StateDigest(begins.0 + (1 << 64))).is_err(), "a typing error");
         }

@@ -4,8 +4,8 @@
 //! file    = "syns", version (u32), size of the state in bytes (u64), state, machine, digest
 //! state   = identity of the cluster as text, first instance after the snapshot, number of commands applied,
 //!           hash chain of the history, sessions, from version 2 on the active version of the state machine, and in
-//!           version 3 the time of the log, which version 4 follows by the epoch, and version 5 by the pieces of
-//!           large commands; all encoded by the codec
+//!           version 3 the time of the log, which version 4 follows by the epoch, version 5 by the pieces of
+//!           large commands, and version 6 by the stamp of the timers; all encoded by the codec
 //! machine = the pieces of the state machine's snapshot; each piece has its size in bytes (u64), and its bytes
 //! digest  = BLAKE3 hash of all bytes before the digest
 //! ```
@@ -37,6 +37,7 @@ use crate::env::panics::holding_panics;
 use crate::membership::identity::{ClusterIdentity, NoIdentity, StateDigest};
 use crate::paxos::executor::Sessions;
 use crate::paxos::learner::Learner;
+use crate::paxos::log_time::Stamp;
 use crate::paxos::spans::Spans;
 use crate::paxos::{
     AnyStateMachine, Block, Epoch, Instance, Outdated, RestoreError, Retention, Snapshot,
@@ -533,7 +534,7 @@ impl SnapshotDir {
 }
 
 const MAGIC: &[u8; 4] = b"syns";
-const VERSION: u32 = 5;
+const VERSION: u32 = 6;
 /// The number of bytes in a snapshot file before the state.
 const HEAD: usize = 16;
 const DIGEST: usize = 32;
@@ -629,8 +630,11 @@ fn write(
     let state = State { cluster: cluster.to_string().into(), until, applied, chain, sessions };
     let Sessions { time, pieces, .. } = &snapshot.sessions;
     let (version, state) = match machine.active() {
+        active if time.stamp.is_some() => {
+            (VERSION, codec::to_vec(&(state, active, time, epoch, pieces, time.stamp), usize::MAX))
+        }
         active if !pieces.is_empty() => {
-            (VERSION, codec::to_vec(&(state, active, time, epoch, pieces), usize::MAX))
+            (5, codec::to_vec(&(state, active, time, epoch, pieces), usize::MAX))
         }
         active if epoch.number > 0 => (4, codec::to_vec(&(state, active, time, epoch), usize::MAX)),
         active if time.last_tick().is_some() => {
@@ -731,6 +735,9 @@ impl SnapshotFile {
         if version >= 5 {
             state.sessions.to_mut().pieces = codec::take(rest)?;
         }
+        if version >= 6 {
+            state.sessions.to_mut().time.stamp = codec::take(rest)?;
+        }
         codec::decode::<()>(rest, 0)?;
         state.sessions.invariants().map_err(SnapshotError::Unsound)?;
         let mut cluster = state.cluster.parse()?;
@@ -774,6 +781,10 @@ impl SnapshotFile {
     /// The time of the log, in milliseconds since 1970; 0 if it has none.
     pub(super) fn time(&self) -> u64 {
         self.state.sessions.time.now()
+    }
+
+    pub(super) fn stamp(&self) -> Option<Stamp> {
+        self.state.sessions.time.stamp
     }
 
     pub(crate) fn active(&self) -> u32 {
