@@ -270,6 +270,13 @@ pub(crate) fn differs_in_words(name: &str, at: Instance) -> String {
     )
 }
 
+pub(crate) fn outvoted_in_words(at: Instance) -> String {
+    format!(
+        "has another state than most leaders before instance {at}, and serves nobody: the state machine is not \
+         deterministic, or its files were changed. Read \"A member has another state\" in docs/recovery.md"
+    )
+}
+
 /// How far one clock is ahead of another, such as "2.5 s behind".
 pub(crate) fn offset_in_words(millis: i64) -> String {
     let side = if millis < 0 { "behind" } else { "ahead of" };

@@ -4,8 +4,9 @@
 //! Each replica is called a **leader**, even while it only follows. The elected one (Raft's leader) is the **primary**.
 //! A leader's **peers** are the other leaders.
 //!
-//! A mismatch is reported to the operator, but stops nothing. The digest is computed by the application's code, and a
-//! bug in that code must not stop the cluster.
+//! If more than half of all voting leaders agree on a digest, each leader gets a [`Verdict`], and one with another
+//! digest stops serving. Without such a majority nobody knows which state is right, so all go on serving, and report
+//! the mismatch. A bug in the application's digest thus never stops a majority.
 //!
 //! Two digests can be compared only if they were taken at the same log position. So each **round** goes like this:
 //!
@@ -14,7 +15,7 @@
 //! 2. It asks the peers for a digest at that position. The request usually arrives before any later command, so even
 //!    under load the peers have not passed the position yet. A peer that has passed it misses the round.
 //! 3. Each leader computes its digest on a background thread, and sends it to all others.
-//! 4. Each leader reports a mismatch unless its own digest is in the majority among the digests that it has.
+//! 4. Each leader compares its own digest with those that it has got.
 //!
 //! An idle primary keeps asking for the same position. Its peers then resend their digests, and only a peer that has
 //! restarted computes its digest again.
@@ -23,13 +24,15 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::outbox::{Outbox, Parcel};
-use super::view::{Soundness, View};
+use super::view::{Soundness, Verdict, View};
 use crate::env::background::{Panicked, Pending};
 use crate::env::buggify::{Limit, Site};
 use crate::membership::names::Names;
 use crate::membership::party::Party;
 use crate::paxos::{AnyStateMachine, Instance, Invariants, holds};
-use crate::status::{HealthState, MachineDigest, Report, RoleFinding, StatusRequest, topic};
+use crate::status::{
+    HealthState, MachineDigest, Report, RoleFinding, StatusRequest, outvoted_in_words, topic,
+};
 
 /// The interval at which the primary asks its peers for digests (hashes of their state). Each leader also waits at
 /// least this long for its peers' digests before it compares without them.
@@ -68,8 +71,10 @@ pub struct Digests {
     next_request: Option<Instant>,
     /// The earliest time at which the primary may compute a new digest; `None` means at once.
     pause_until: Option<Instant>,
-    /// The warning for the operator, if this leader's digest was not in the majority at the last comparison.
-    mismatch: Option<RoleFinding>,
+    /// The warning for the operator, if the digests differed at the last comparison, and none had a majority.
+    mismatch: Option<String>,
+    /// The last verdict, until it is [taken](Self::take_verdict).
+    verdict: Option<Verdict>,
     /// The error message, if the last attempt to compute a digest has failed.
     failure: Option<String>,
 }
@@ -85,7 +90,16 @@ impl Digests {
     }
 
     /// Handles the primary's request for a digest of the state at the log position `at`.
-    pub(super) fn on_request(&mut self, at: Instance, view: View<'_>, out: &mut Outbox) {
+    pub(super) fn on_request(
+        &mut self,
+        at: Instance,
+        soundness: Soundness,
+        view: View<'_>,
+        out: &mut Outbox,
+    ) {
+        if !soundness.may_keep(at) {
+            return;
+        }
         if self.own.is_some_and(|own| own.at == at) {
             self.broadcast(view, out);
         } else if self.is_enabled && view.is_admitted {
@@ -94,7 +108,7 @@ impl Digests {
         }
     }
 
-    /// Stores a peer's digest. Then compares the digests, unless this leader is still waiting for those of other peers.
+    /// Stores a peer's digest. Then compares the digests, unless this leader must wait for those of other peers.
     pub(super) fn on_digest(&mut self, from: Party, digest: MachineDigest, view: View<'_>) {
         self.peers.insert(from, digest);
         self.forget_former_members(view);
@@ -131,7 +145,8 @@ impl Digests {
     /// Does the periodic work: compares digests once their deadline has passed, collects a digest from the background
     /// thread, and lets the primary request digests from its peers.
     pub(super) fn poll(&mut self, soundness: Soundness, view: View<'_>, out: &mut Outbox) {
-        if !self.is_enabled {
+        // A state that lacks a command after a panic has no vote. Two such leaders would outvote the sound one.
+        if !self.is_enabled || !soundness.may_keep(view.end()) {
             return;
         }
         if self.compare_at.is_some_and(|at| at <= view.now) {
@@ -146,13 +161,24 @@ impl Digests {
         }
     }
 
+    pub(super) fn take_verdict(&mut self) -> Option<Verdict> {
+        self.verdict.take()
+    }
+
     /// Returns the problems to show to the operator: a mismatch of digests, and a failure to compute one.
-    pub(super) fn findings(&self) -> impl Iterator<Item = RoleFinding> {
+    pub(super) fn findings(&self, soundness: Soundness) -> impl Iterator<Item = RoleFinding> {
         let failure = self.failure.as_ref().map(|why| {
             let words = format!("its state machine gives no digest, so nobody compares it: {why}");
             RoleFinding::new(topic::STATE, "no-digest", HealthState::Degraded, words)
         });
-        self.mismatch.clone().into_iter().chain(failure)
+        let words = match soundness {
+            Soundness::Outvoted(at) => Some(outvoted_in_words(at)),
+            _ => self.mismatch.clone(),
+        };
+        let mismatch = words.map(|words| {
+            RoleFinding::new(topic::STATE, "differs", HealthState::Inconsistent, words)
+        });
+        mismatch.into_iter().chain(failure)
     }
 
     /// Asks the peers for digests at the log position of the primary's latest digest, finished or not. If the log has
@@ -236,42 +262,55 @@ impl Digests {
         }
     }
 
-    /// Compares the digests once all peers have sent theirs, or the deadline has passed. An earlier comparison could
-    /// blame a correct leader that has so far heard only from a peer with a wrong state.
+    /// Compares the digests once a majority agrees, or the deadline has passed, or all peers have sent theirs. An earlier
+    /// comparison could blame a correct leader that has so far heard only from a peer with a wrong state.
     fn compare_if_complete(&mut self, view: View<'_>) {
         let Some(own) = self.own else { return };
         let has_answered = |peer| self.peers.get(&peer).is_some_and(|digest| digest.at == own.at);
-        if self.compare_at.is_none() || view.other_leaders().all(has_answered) {
+        if self.compare_at.is_none()
+            || view.other_leaders().all(has_answered)
+            || self.majority(own, view).is_some()
+        {
             self.compare(view);
         }
     }
 
-    /// Compares this leader's digest with the peers' digests of the same log position. Records a mismatch unless this
-    /// leader's digest is in the majority. Keeps the previous result if no peer has a digest of that position.
+    /// Returns the digest at the position of `own` on which more than half of all voting leaders agree.
+    fn majority(&self, own: MachineDigest, view: View<'_>) -> Option<MachineDigest> {
+        let voters = view.membership().electable().map(|role| role.party);
+        let digest_of = |voter| {
+            if voter == view.me.party() { Some(own) } else { self.peers.get(&voter).copied() }
+        };
+        let votes = voters.clone().filter_map(digest_of).filter(|digest| digest.at == own.at);
+        let count = |digest: &MachineDigest| votes.clone().filter(|vote| vote == digest).count();
+        votes.clone().find(|digest| 2 * count(digest) > voters.clone().count())
+    }
+
+    /// Compares this leader's digest with the peers' digests of the same log position. Keeps the previous result if no
+    /// peer has a digest of that position.
     fn compare(&mut self, view: View<'_>) {
         self.compare_at = None;
         let Some(own) = self.own else { return };
-        let comparable = self.peers.iter().filter(|(_, digest)| digest.at == own.at);
-        let (equal, different): (Vec<_>, Vec<_>) =
-            comparable.partition(|(_, digest)| **digest == own);
-        if equal.is_empty() && different.is_empty() {
-            return;
-        }
-        let is_in_majority = equal.len() + 1 > different.len();
-        if is_in_majority {
+        if let Some(majority) = self.majority(own, view) {
+            self.verdict = Some(Verdict { at: own.at, agrees: majority == own });
             self.mismatch = None;
             return;
         }
+        let comparable = self.peers.iter().filter(|(_, digest)| digest.at == own.at);
+        if comparable.clone().next().is_none() {
+            return;
+        }
         let names = Names::of(view.membership());
-        let others: Vec<String> = different.iter().map(|(peer, _)| names.party(**peer)).collect();
-        let words = format!(
-            "has another state than {} before instance {}, after the same commands: the state machine is not \
-             deterministic, or its files were changed. It still serves. Read \"A member has another state\" in \
-             docs/recovery.md",
-            others.join(" and "),
-            own.at
-        );
-        self.mismatch =
-            Some(RoleFinding::new(topic::STATE, "differs", HealthState::Inconsistent, words));
+        let different = comparable.filter(|(_, digest)| **digest != own);
+        let others: Vec<String> = different.map(|(peer, _)| names.party(*peer)).collect();
+        self.mismatch = (!others.is_empty()).then(|| {
+            format!(
+                "has another state than {} before instance {}, after the same commands: the state machine is not \
+                 deterministic, or its files were changed. No state has a majority, so all still serve. Read \"A \
+                 member has another state\" in docs/recovery.md",
+                others.join(" and "),
+                own.at
+            )
+        });
     }
 }

@@ -1,5 +1,5 @@
-//! Detects that a command has made the state machine panic on some replicas but not on others, and takes the diverged
-//! replica out of service.
+//! Takes a replica out of service whose state differs from the others': because a command has panicked on only some of
+//! them, or because a majority has another digest.
 //!
 //! Each replica of the state machine is called a **leader**, even while it only follows. The elected one (Raft's
 //! leader) is the **primary**. A leader's **peers** are the other leaders.
@@ -22,7 +22,12 @@
 //!   has applied the command counts as diverged.
 //!
 //! A diverged leader serves nobody until it has been restarted, and has replayed the log with the same results as its
-//! peers. This module only delays and drops messages, as a network may, so it cannot make Paxos unsafe.
+//! peers.
+//!
+//! A leader is **outvoted** by a [`Verdict`] on its digest. It serves nobody either, but goes on following the log. Nobody
+//! knows where its state went wrong, so a restart proves nothing: only a later verdict lets it serve again.
+//!
+//! This module only delays and drops messages, as a network may, so it cannot make Paxos unsafe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,8 +36,8 @@ use std::time::{Duration, Instant};
 use stateright::actor::Id;
 
 use super::backlog::is_far_from;
-use super::outbox::{Input, Outbox, Parcel};
-use super::view::{Soundness, View};
+use super::outbox::{Input, Outbox, Parcel, TimerOrder};
+use super::view::{Soundness, Verdict, View};
 use crate::bounded::BoundedQueue;
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::Folder;
@@ -163,6 +168,8 @@ pub struct Divergence {
     /// True if the snapshot on disk may contain state that had diverged from the peers' before the restart. The flag is
     /// cleared once the snapshot is found to be older than the divergence.
     is_snapshot_suspect: bool,
+    /// The log position at which a majority has first had another digest; `None` once the digests agree again.
+    outvoted_at: Option<Instance>,
     /// This leader's own panics, by log position.
     panics: BTreeMap<Instance, Panic>,
     reports: PeerReports,
@@ -190,6 +197,7 @@ impl Divergence {
     /// - `final`: the command has panicked on a majority, and must be skipped.
     /// - `differs`: this leader has diverged at this position, and its snapshot may contain the diverged state.
     /// - `differed`: this leader has diverged at this position, but its snapshot is known to be clean.
+    /// - `outvoted`: a majority has had another digest at this position.
     pub fn open(folder: Box<dyn Folder>) -> io::Result<Self> {
         let bytes = match folder.read(PANICS, 64 * MOST_SKIPPED) {
             Ok(bytes) => bytes,
@@ -199,6 +207,7 @@ impl Divergence {
         let mut confirmed = BTreeSet::new();
         let mut diverged_before_restart = None;
         let mut is_snapshot_suspect = false;
+        let mut outvoted_at = None;
         for line in String::from_utf8_lossy(&bytes).lines() {
             match parse_line(line) {
                 Some(("final", at)) => {
@@ -208,6 +217,7 @@ impl Divergence {
                     diverged_before_restart = Some(at);
                     is_snapshot_suspect = word == "differs";
                 }
+                Some(("outvoted", at)) => outvoted_at = Some(at),
                 _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "it is damaged")),
             }
         }
@@ -218,6 +228,7 @@ impl Divergence {
             diverged_at: None,
             diverged_before_restart,
             is_snapshot_suspect,
+            outvoted_at,
             panics: BTreeMap::new(),
             reports: PeerReports::default(),
             last_request: None,
@@ -247,6 +258,9 @@ impl Divergence {
         if let Some((word, at)) = self.divergence_line() {
             text.push_str(&format!("{word} {}\n", at.0));
         }
+        if let Some(at) = self.outvoted_at {
+            text.push_str(&format!("outvoted {}\n", at.0));
+        }
         self.folder.replace(PANICS, text.as_bytes())?;
         self.is_saved = true;
         Ok(())
@@ -266,12 +280,17 @@ impl Divergence {
         &self.confirmed
     }
 
+    /// Returns a log position at which the state that was rebuilt from disk is known to differ from the peers'.
+    pub fn taints(&self, skipped: &Skipped) -> Option<Instance> {
+        self.lasting_divergence(skipped).or(self.outvoted_at)
+    }
+
     /// Returns the log position at which this leader diverged before its restart, if the state that was rebuilt from
     /// disk is still affected. `skipped` lists the commands that the rebuilt state has skipped after a panic.
     ///
     /// The state is affected if it comes from a snapshot that was taken after the divergence, or if the same command
     /// has panicked again.
-    pub fn taints(&self, skipped: &Skipped) -> Option<Instance> {
+    fn lasting_divergence(&self, skipped: &Skipped) -> Option<Instance> {
         let at = self.diverged_before_restart?;
         let is_in_snapshot = self.is_snapshot_suspect && skipped.since() > at;
         let is_tainted = is_in_snapshot || self.is_unconfirmed_skip(skipped, at);
@@ -296,23 +315,55 @@ impl Divergence {
     /// Checks, when due, whether this leader's state has diverged from its peers'. Then removes from the outbox the
     /// messages that could spread a diverged state. The host calls this before each send.
     pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
-        if !view.is_admitted {
-            return;
-        }
         let Some(leader) = view.leader() else { return };
         let executor = leader.executor();
+        if !view.is_admitted {
+            // Readers get the state from the disk before the peers have answered.
+            if self.diverged_at.is_none() {
+                self.diverged_at = self.lasting_divergence(executor.machine().skipped());
+                self.log_divergence(view);
+            }
+            return;
+        }
         let end = view.end();
         let (_, panic_count) = executor.panics();
         if self.is_check_due(panic_count, end, view.now) {
             self.panic_count = panic_count;
             self.run_check(executor.machine().skipped(), view, out);
         }
-        if self.diverged_at.is_some() {
+        if self.differs() {
             self.delayed.clear();
-            let is_log_full = is_log_full(view);
-            out.messages.retain(|(_, message)| may_send_when_diverged(message, is_log_full));
+            out.messages.retain(|(_, message)| self.may_send(message, view));
         } else {
             self.delay_and_release_replies(&mut out.messages, end);
+        }
+    }
+
+    /// Takes this leader out of service if a majority has another digest, and back once it has the same.
+    pub(super) fn on_verdict(&mut self, verdict: Verdict, out: &mut Outbox) {
+        match self.outvoted_at {
+            None if !verdict.agrees => self.outvoted_at = Some(verdict.at),
+            Some(at) if verdict.agrees && verdict.at >= at => {
+                self.outvoted_at = None;
+                // Exchange reports again, or the peers would go on ignoring this leader's panics.
+                self.reports.latest.clear();
+                // The election timer may have expired, and only a heartbeat would set it again.
+                out.timers.entry(Timer::Election).or_insert(TimerOrder::Start(TIMEOUT));
+            }
+            _ => return,
+        }
+        self.is_saved = false;
+        self.next_check = None;
+    }
+
+    fn differs(&self) -> bool {
+        self.diverged_at.is_some() || self.outvoted_at.is_some()
+    }
+
+    fn log_divergence(&self, view: View<'_>) {
+        if let Some(at) = self.diverged_at {
+            let name = view.me.name();
+            tracing::error!(event = "state", role = name, "{}", differs_in_words(&name, at));
         }
     }
 
@@ -343,8 +394,8 @@ impl Divergence {
         self.check(&local, now);
         let is_request_due = self.schedule_requests(unresolved_before, now);
 
-        if !had_diverged && let Some(at) = self.diverged_at {
-            tracing::error!(event = "state", role = name, "{}", differs_in_words(&name, at));
+        if !had_diverged {
+            self.log_divergence(view);
         }
         if let Err(error) = self.save()
             && self.warnings.allows(now)
@@ -384,7 +435,7 @@ impl Divergence {
     /// Checks whether a divergence from before the restart still affects the current state, and returns its log
     /// position if so. If not, forgets the divergence once the replay of the log has passed its position.
     fn recheck_old_divergence(&mut self, local: &Local<'_>) -> Option<Instance> {
-        if let Some(at) = self.taints(local.skipped) {
+        if let Some(at) = self.lasting_divergence(local.skipped) {
             return Some(at);
         }
         self.is_snapshot_suspect = false;
@@ -504,7 +555,7 @@ impl Divergence {
             skipped: machine.skipped().clone(),
             end: view.end(),
             finals: self.confirmed.clone(),
-            differs: self.diverged_at.is_some(),
+            differs: self.differs(),
         }))
     }
 
@@ -541,6 +592,8 @@ impl Divergence {
     pub(super) fn soundness(&self) -> Soundness {
         if let Some(at) = self.diverged_at {
             Soundness::Diverged(at)
+        } else if let Some(at) = self.outvoted_at {
+            Soundness::Outvoted(at)
         } else if let Some(at) = self.first_unresolved() {
             Soundness::Unresolved(at)
         } else {
@@ -619,19 +672,18 @@ impl Divergence {
         }
     }
 
-    /// Returns true if `input` must be dropped because this leader's state has diverged from its peers'. Such a leader
-    /// must not become primary. It also accepts no more log entries once its log, which it can no longer trim, has
-    /// reached the memory limit.
+    /// Returns true if `input` must be dropped because this leader's state differs from its peers'. Such a leader
+    /// must not become primary, and accepts no more log entries once its log is full.
     #[inline]
     pub(super) fn ignores(&self, input: &Input<'_>, view: View<'_>) -> bool {
-        if self.diverged_at.is_none() {
+        if !self.differs() {
             return false;
         }
         match input {
             Input::Timer(timer) => *timer == Timer::Election,
             Input::Message(_, message) => match message.parts().1 {
                 Message::Handover { .. } => true,
-                Message::Chosen { .. } => is_log_full(view),
+                Message::Chosen { .. } => self.is_log_full(view),
                 _ => false,
             },
             Input::Requests(..) | Input::Own(_) => false,
@@ -640,9 +692,31 @@ impl Divergence {
 
     /// Hands over to another leader if this leader is primary, and its state has diverged from its peers'.
     pub(super) fn resign(&self, view: View<'_>, out: &mut Outbox) {
-        if self.diverged_at.is_some() && view.is_primary() {
+        if self.differs() && view.is_primary() {
             out.submit(Input::Timer(Timer::Handover));
         }
+    }
+
+    /// Returns true if a leader whose state differs may still send this message. Such a leader must not send replies or
+    /// snapshots, stand for election, or ask for more entries while its log is full.
+    fn may_send(&self, message: &Message, view: View<'_>) -> bool {
+        match message.parts().1 {
+            Message::Reply { .. }
+            | Message::Snapshot(_)
+            | Message::Prepare { .. }
+            | Message::Candidacy { .. } => false,
+            // The log must not be trimmed on the strength of a snapshot with a wrong state.
+            Message::Kept { .. } => self.outvoted_at.is_none(),
+            Message::CatchUp { .. } => !self.is_log_full(view),
+            _ => true,
+        }
+    }
+
+    /// Returns true if this leader has diverged, and its log in memory has exceeded the size limit. Such a leader saves no
+    /// more snapshots, and so cannot trim its log.
+    fn is_log_full(&self, view: View<'_>) -> bool {
+        let Some((leader, setup)) = view.leader().zip(view.setup) else { return false };
+        self.diverged_at.is_some() && leader.learner().bytes() > setup.capacities.log_slack
     }
 }
 
@@ -651,25 +725,4 @@ impl DelayedReply {
     fn must_wait_for(&self, unresolved: Option<Instance>) -> bool {
         unresolved.is_some_and(|at| at < self.end)
     }
-}
-
-/// Returns true if a leader whose state has diverged may still send this message. Such a leader must not send replies
-/// or snapshots, stand for election, or ask for more entries while its log is full.
-fn may_send_when_diverged(message: &Message, is_log_full: bool) -> bool {
-    match message.parts().1 {
-        Message::Reply { .. }
-        | Message::Snapshot(_)
-        | Message::Prepare { .. }
-        | Message::Candidacy { .. } => false,
-        Message::CatchUp { .. } => !is_log_full,
-        _ => true,
-    }
-}
-
-/// Returns true if the log in memory has exceeded its size limit. This happens to a leader whose state has diverged:
-/// such a leader saves no more snapshots, and so cannot trim its log.
-fn is_log_full(view: View<'_>) -> bool {
-    let Some(leader) = view.leader() else { return false };
-    let Some(setup) = view.setup else { return false };
-    leader.learner().bytes() > setup.capacities.log_slack
 }

@@ -76,7 +76,7 @@ pub struct LeaderServices {
     pub clients: Clients,
     pub submitter: Submitter,
     pub snapshots: Snapshots,
-    /// Detects commands that panic on only some replicas; `None` for a leader without a data directory.
+    /// Silences a leader whose state differs from the others'; `None` for a leader without a data directory.
     pub divergence: Option<Divergence>,
     pub readers: Readers,
     pub relays: Relays,

@@ -334,7 +334,7 @@ impl Readers {
             // position 0, where they wait for no further entry.
             self.waiting.entry(Instance(0)).or_default().extend(read.orders);
         }
-        if soundness.diverged_at().is_some() {
+        if soundness.differs() {
             self.fail_all(&Failure::Differs);
             return;
         }

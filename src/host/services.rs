@@ -401,9 +401,12 @@ impl Services {
         out: &mut Outbox,
     ) {
         if let StatusRequest::MachineDigest(at) = request {
+            let soundness = self.soundness();
             // Hashing the state machine is costly, so only other leaders may ask for a digest.
             match (Party::of(from), &mut self.leader) {
-                (Party::Leader(_), Some(leader)) => leader.digests.on_request(at, view, out),
+                (Party::Leader(_), Some(leader)) => {
+                    leader.digests.on_request(at, soundness, view, out)
+                }
                 (party, _) => out.reject(party, &request),
             }
             return;
@@ -546,6 +549,9 @@ impl Services {
         let Some(leader) = &mut self.leader else { return };
         let mut soundness = Soundness::default();
         if let Some(divergence) = &mut leader.divergence {
+            if let Some(verdict) = leader.digests.take_verdict() {
+                divergence.on_verdict(verdict, out);
+            }
             divergence.poll(view, out);
             soundness = divergence.soundness();
         }
@@ -584,7 +590,7 @@ impl Services {
     }
 
     pub(super) fn has_diverged(&self) -> bool {
-        self.soundness().diverged_at().is_some()
+        self.soundness().differs()
     }
 
     /// Returns true if, since this role started, all peers have confirmed that its journal is up to date.
@@ -618,7 +624,7 @@ impl Services {
             findings.push(degraded(topic::WAITS, "admission", words));
         }
         let Some(leader) = &self.leader else { return findings };
-        findings.extend(leader.digests.findings());
+        findings.extend(leader.digests.findings(self.soundness()));
         findings.extend(leader.backlog.finding(view));
         findings.extend(leader.divergence.as_ref().and_then(|it| it.finding(view)));
         if let Some(trouble) = leader.snapshots.trouble() {

@@ -35,7 +35,7 @@ use crate::paxos::learner::Learner;
 use crate::paxos::limits::PAGE;
 use crate::paxos::spans::{Spans, places};
 use crate::paxos::{Instance, Invariants, Message, Snapshot, Timer, holds, leader};
-use crate::status::{Page, Report, differs_in_words};
+use crate::status::{Page, Report, differs_in_words, outvoted_in_words};
 use crate::storage::history_hash::Chain;
 use crate::storage::snapshots::{
     Excerpt, History, ProgressLog, SnapshotError, Snapshotter, Stored, Task, TaskProgress,
@@ -149,10 +149,13 @@ impl Snapshots {
         {
             self.start_writing(saving, leader, view);
         }
-        // Do not finish writing a snapshot whose state may have diverged from the peers': a restart would load that
-        // state.
+        if view.is_primary() && view.setup.is_some_and(|setup| leader.must_wait_for_snapshot(setup))
+        {
+            self.snapshotter.hurry(view.now);
+        }
+        // Do not finish writing a snapshot that may lack a command after a panic: a restart would load that state.
         let saving_until = saving.map_or(Instance(0), |saving| saving.until);
-        if state.covers(saving_until) {
+        if state.may_keep(saving_until) {
             match self.snapshotter.go_on() {
                 Ok(true) => {
                     self.on_durable(leader, out);
@@ -163,7 +166,7 @@ impl Snapshots {
             }
         }
         if self.snapshotter.has_damaged_file()
-            && state.covers(view.end())
+            && state.may_keep(view.end())
             && !leader.executor().machine().is_ahead_of(view.end())
         {
             tracing::warn!(
@@ -197,10 +200,10 @@ impl Snapshots {
         };
         self.snapshotter.keep(saving, self.chain.end(), increment);
 
-        // A change of membership forces a snapshot, after which even a short log is trimmed. Save the entries since the
-        // previous snapshot to a file, or the command `synod log` could no longer show them.
-        let has_membership_changed = previous_until < saving.epoch.begin;
-        if has_membership_changed {
+        // A change of membership forces a snapshot, after which even a short log is trimmed. So may a primary that has
+        // taken its snapshot for the change later. Save the entries since the previous snapshot to a file, or the command
+        // `synod log` could no longer show them.
+        if saving.epoch.number > 0 {
             let decrees = decrees_in(log, previous_until..saving.until);
             if (decrees.size() as u64) < interval {
                 let applied = leader.executor().applied().to_vec();
@@ -342,13 +345,19 @@ impl Snapshots {
         view: View<'_>,
         out: &mut Outbox,
     ) {
-        let takes_part = view.is_admitted && state.diverged_at().is_none();
+        let may_give = view.is_admitted && !state.differs();
+        // An outvoted leader still fetches, because the state of another leader mends it.
+        let may_fetch = view.is_admitted && state.diverged_at().is_none();
         match (Party::of(from), transfer) {
             // A backup must not contain a state that has diverged from the peers', or may have diverged.
             (Party::Client, Transfer::Want(_)) if !state.covers(view.end()) => {
-                let answer = match state.diverged_at() {
-                    Some(at) => Transfer::Failed(differs_in_words(&view.me.name(), at)),
-                    None => Transfer::Soon,
+                let name = view.me.name();
+                let answer = match state {
+                    Soundness::Diverged(at) => Transfer::Failed(differs_in_words(&name, at)),
+                    Soundness::Outvoted(at) => {
+                        Transfer::Failed(format!("{name} {}", outvoted_in_words(at)))
+                    }
+                    Soundness::Sound | Soundness::Unresolved(_) => Transfer::Soon,
                 };
                 out.send(from, Parcel::Transfer(answer));
             }
@@ -357,7 +366,8 @@ impl Snapshots {
                     out.send(from, Parcel::Transfer(answer));
                 }
             }
-            (Party::Client, Transfer::Ask { .. }) | (Party::Leader(_), _) if !takes_part => {}
+            (Party::Client | Party::Leader(_), Transfer::Ask { .. }) if !may_give => {}
+            (Party::Leader(_), _) if !may_fetch => {}
             (Party::Client | Party::Leader(_), Transfer::Ask { until, at, pieces }) => {
                 let is_under_way = |at| underway.has_piece(from, until, at);
                 match self.snapshotter.on_ask(from, until, (at, pieces), is_under_way) {

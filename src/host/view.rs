@@ -80,7 +80,7 @@ impl<'a> View<'a> {
 }
 
 /// Whether a leader's state machine agrees with those of its peers. They disagree if a command has panicked on only
-/// some of them.
+/// some of them, or if their digests differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Soundness {
     #[default]
@@ -89,19 +89,40 @@ pub enum Soundness {
     Unresolved(Instance),
     /// The command at this log position has panicked here but not on a peer, or the reverse.
     Diverged(Instance),
+    /// More than half of the voting leaders have agreed on another digest of the state at this log position.
+    Outvoted(Instance),
 }
 
 impl Soundness {
-    /// Returns true if the state after applying the log up to `end` (exclusive) is safe for replies and snapshots.
+    /// Returns true if the state after applying the log up to `end` (exclusive) may be given to others.
     pub fn covers(self, end: Instance) -> bool {
         match self {
             Soundness::Sound => true,
             Soundness::Unresolved(at) => end <= at,
-            Soundness::Diverged(_) => false,
+            Soundness::Diverged(_) | Soundness::Outvoted(_) => false,
         }
+    }
+
+    /// Returns true if the leader may save and hash its state at `end`. An outvoted leader may: it has to keep up with
+    /// the log, or its digest could never agree again.
+    pub fn may_keep(self, end: Instance) -> bool {
+        self.covers(end) || matches!(self, Soundness::Outvoted(_))
+    }
+
+    /// Returns true if the leader serves nobody.
+    pub fn differs(self) -> bool {
+        matches!(self, Soundness::Diverged(_) | Soundness::Outvoted(_))
     }
 
     pub fn diverged_at(self) -> Option<Instance> {
         if let Soundness::Diverged(at) = self { Some(at) } else { None }
     }
+}
+
+/// How a leader's digest compares with the one on which more than half of the voting leaders agree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Verdict {
+    /// The log position of the digests.
+    pub at: Instance,
+    pub agrees: bool,
 }

@@ -3,20 +3,33 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use super::common::first_request;
 use super::machines::salted;
 use super::script::{MILLI, NO_SNAPSHOTS, SECOND, Script, members, three_with};
 use crate::env::buggify::{Buggify, Site};
+use crate::host::readers::{Failure, Wanted};
 use crate::machine::kv::KvCommand;
+use crate::model::simulation::cluster::machines::Program;
 use crate::paxos::{Command, Message};
 use crate::status::{Report, RoleFinding};
+use crate::storage::snapshots::Transfer;
 use crate::*;
 
 /// Three members with these salts. The first is primary.
 fn salted_with(salts: [u64; 3], snapshot: u64) -> Script {
-    let mut cluster = Script::new(three_with(3, snapshot, salted(0)));
+    salt(Script::new(three_with(3, snapshot, salted(0))), salts)
+}
+
+fn salted_with_readers(salts: [u64; 3], snapshot: u64) -> Script {
+    let mut settings = three_with(3, snapshot, salted(0));
+    settings.has_readers = true;
+    salt(Script::new(settings), salts)
+}
+
+fn salt(mut cluster: Script, salts: [u64; 3]) -> Script {
     for (member, salt) in salts.into_iter().enumerate() {
         cluster.start_with_machine(member, salted(salt));
     }
@@ -149,17 +162,101 @@ fn the_leader_whose_state_differs_is_named_until_it_is_fixed() {
     for odd in [0, 2] {
         let mut salts = [1; 3];
         salts[odd] = 2;
-        let mut cluster = salted_with(salts, NO_SNAPSHOTS);
+        let mut cluster = salted_with_readers(salts, NO_SNAPSHOTS);
         cluster.pass(2500 * MILLI);
         assert_eq!(findings(&mut cluster, ALL), NONE);
         assert!(cluster.ask(b"toss").is_some());
         cluster.pass(2500 * MILLI);
         assert_eq!(findings(&mut cluster, ALL), [format!("n{} state/differs", odd + 1)]);
-        assert!(cluster.ask(b"it still serves").is_some());
+        assert_eq!(
+            serving(&mut cluster, ALL),
+            Vec::from_iter((0..3).filter(|member| *member != odd))
+        );
+        assert!(cluster.ask(b"the others serve").is_some());
+        assert_ne!(cluster.primary(), odd);
         cluster.start_with_machine(odd, salted(1));
         cluster.pass(2500 * MILLI);
         assert_eq!(findings(&mut cluster, ALL), NONE);
+        assert_eq!(serving(&mut cluster, ALL), ALL);
+        cluster.elect(odd);
     }
+}
+
+/// Returns those of these members that give views and backups. Each must give both, or refuse both.
+fn serving(cluster: &mut Script, members: &[usize]) -> Vec<usize> {
+    let mut serving = Vec::new();
+    for &member in members {
+        let order = cluster.order_view(member, Wanted::Until(Instance(0)));
+        let backup = cluster.exchange(member, &Transfer::Want(Instance(0)));
+        match (order.poll(Waker::noop()), &backup[..]) {
+            (Poll::Ready(Ok(_)), [Transfer::Soon | Transfer::Offer { .. }]) => serving.push(member),
+            (Poll::Ready(Err(Failure::Differs)), [Transfer::Failed(_)]) => {}
+            other => panic!("n{} gives {other:?}", member + 1),
+        }
+    }
+    serving
+}
+
+/// Starts three members, and lets them toss and compare their digests.
+fn tossed(salts: [u64; 3], snapshot: u64) -> Script {
+    let mut cluster = salted_with_readers(salts, snapshot);
+    assert!(cluster.ask(b"toss").is_some());
+    cluster.pass(2500 * MILLI);
+    cluster
+}
+
+#[test]
+fn an_outvoted_leader_stays_out_after_a_restart_until_it_has_the_state_of_the_others() {
+    let mut cluster = tossed([1, 1, 2], 1);
+    for _ in 0..5 {
+        assert!(cluster.ask(b"trims the log").is_some());
+    }
+    cluster.kill(0);
+    cluster.kill(1);
+    cluster.start_with_machine(2, salted(1));
+    cluster.pass(100 * MILLI);
+    assert!(serving(&mut cluster, &[2]).is_empty(), "no peer has admitted it yet");
+
+    cluster.start_with_machine(0, salted(1));
+    assert!(cluster.ask(b"its acceptor makes the quorum").is_some());
+    cluster.pass(5 * SECOND);
+    assert_eq!(serving(&mut cluster, &[0, 2]), [0], "its snapshot has the difference");
+
+    cluster.kill(2);
+    cluster.remove_snapshots(2);
+    cluster.start_with_machine(2, salted(1));
+    cluster.pass(2500 * MILLI);
+    assert_eq!(serving(&mut cluster, &[0, 2]), [0, 2]);
+    cluster.elect(2);
+}
+
+#[test]
+fn without_a_majority_for_one_digest_all_serve_and_none_is_healthy() {
+    let mut cluster = tossed([1, 2, 3], NO_SNAPSHOTS);
+    assert_eq!(serving(&mut cluster, ALL), ALL);
+    assert_eq!(
+        findings(&mut cluster, ALL),
+        ["n1 state/differs", "n2 state/differs", "n3 state/differs"]
+    );
+}
+
+#[test]
+fn two_of_five_leaders_outvote_nobody() {
+    let mut settings = members(5);
+    settings.has_readers = true;
+    settings.program = Program::Given(AnyStateMachine::new(salted(1)));
+    let mut cluster = Script::new(settings);
+    cluster.start_with_machine(2, salted(2));
+    cluster.elect(0);
+    cluster.kill(3);
+    cluster.kill(4);
+    assert!(cluster.ask(b"toss").is_some());
+    cluster.pass(4500 * MILLI);
+    assert_eq!(serving(&mut cluster, ALL), ALL);
+    assert_eq!(
+        findings(&mut cluster, ALL),
+        ["n1 state/differs", "n2 state/differs", "n3 state/differs"]
+    );
 }
 
 #[test]

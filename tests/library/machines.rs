@@ -100,6 +100,10 @@ impl<const IS_FULL: bool> StateMachine for Count<IS_FULL> {
     fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
         Ok(Count(snapshot[0]))
     }
+
+    fn digest(&self) -> Option<u64> {
+        Some(self.0.into())
+    }
 }
 
 /// Adds up the lengths of commands. At "toss" it adds its own `salt`, which is no part of its state.

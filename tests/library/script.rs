@@ -10,6 +10,8 @@ use fastrand::Rng;
 
 use crate::client::net::Link as _;
 use crate::env::Clock;
+use crate::env::folder::Folder;
+use crate::host::readers::{Order, Wanted};
 use crate::machine::kv::KvCommand;
 use crate::membership::party::{Party, RoleKind};
 use crate::model::lab::chaos::verdict::{Exchange, Told};
@@ -33,6 +35,7 @@ use crate::net::pump::Received;
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::paxos::{Answer, AnyStateMachine, Ballot, Limits, StateMachine, acceptor, leader};
 use crate::status::{Report, StatusRequest};
+use crate::storage::snapshots::is_snapshot;
 use crate::wire::me::Me;
 use crate::wire::{Framed, encode_one};
 
@@ -185,6 +188,25 @@ impl Script {
         self.members[member].software.machine = Some(AnyStateMachine::new(machine));
         self.members[member].end();
         self.start(member);
+    }
+
+    /// Removes the snapshots of a member that is down, as an operator does to mend its state.
+    pub(super) fn remove_snapshots(&mut self, member: usize) {
+        let mut disk = self.members[member].roles[0].disk.clone();
+        for name in disk.files().keys().filter(|name| is_snapshot(name)) {
+            disk.remove(name).unwrap();
+        }
+        self.members[member].has_damaged_snapshot = true;
+    }
+
+    /// Lets the program beside a member ask for a view. The member must have been started with `has_readers`.
+    pub(super) fn order_view(&mut self, member: usize, wanted: Wanted) -> Arc<Order> {
+        let leader = &self.members[member].roles[0];
+        let (desk, _) = leader.running.as_ref().unwrap().desk.as_ref().unwrap();
+        let order = desk.order(wanted);
+        let place = leader.place;
+        self.wake(place);
+        order
     }
 
     /// Lets the administrator begin a change, once the founders are admitted.

@@ -1,13 +1,12 @@
 //! Rare cases that the simulator has found, each as a script that asserts that its case has happened.
 
 use std::assert_matches;
-use std::sync::Arc;
 use std::task::Waker;
 
 use super::script::{MILLI, SECOND, Script, members, scenario};
 use crate::env::buggify::{Buggify, Site};
 use crate::host::handover::MAX_WAIT;
-use crate::host::readers::{Order, Wanted};
+use crate::host::readers::Wanted;
 use crate::machine::kv::KvCommand;
 use crate::membership::party::RoleKind;
 use crate::model::paxos::mutants::mutant;
@@ -22,6 +21,7 @@ use crate::model::simulation::cluster::role::Role;
 use crate::model::simulation::cluster::settings::{Machine, Settings};
 use crate::model::simulation::mutants::ShellFault;
 use crate::paxos::{Instance, Limits};
+use crate::status::{Report, StatusRequest};
 use crate::storage::snapshots::{RETRY_AFTER, Transfer, is_snapshot};
 
 /// The number of the spare machine of [`with_spare`].
@@ -37,16 +37,6 @@ fn with_spare() -> Script {
 fn put_bytes(cluster: &mut Script, bytes: usize) {
     let put = KvCommand::Put { key: b"key".to_vec(), value: vec![7; bytes] };
     assert!(cluster.ask(&put.encode().unwrap()).is_some());
-}
-
-/// Lets the program beside a member ask for a view of the current state.
-fn order_view(cluster: &mut Script, member: usize) -> Arc<Order> {
-    let leader = &cluster.members[member].roles[0];
-    let (desk, _) = leader.running.as_ref().unwrap().desk.as_ref().unwrap();
-    let order = desk.order(Wanted::Current);
-    let place = leader.place;
-    cluster.wake(place);
-    order
 }
 
 fn wait_until_all_know_each_other(cluster: &mut Script) {
@@ -317,7 +307,7 @@ fn a_follower_that_is_cut_off_from_the_primary_reads_through_another() {
         cluster.kill(1);
         put_bytes(&mut cluster, 2000);
         let end = cluster.leader(0).learner().first_unchosen();
-        let order = order_view(&mut cluster, 2);
+        let order = cluster.order_view(2, Wanted::Current);
         let took = cluster.until(|_| order.poll(Waker::noop()).is_ready());
         assert!(took < SECOND / 4, "{took:?} without {links:?}");
         assert!(cluster.leader(2).learner().first_unchosen() >= end);
@@ -342,7 +332,7 @@ fn a_follower_does_not_wait_for_a_relay_that_is_slower_than_itself() {
         cluster.separate(0, 2);
         cluster.put();
 
-        let order = order_view(&mut cluster, 2);
+        let order = cluster.order_view(2, Wanted::Current);
         cluster.until(|_| order.poll(Waker::noop()).is_ready());
         assert!(cluster.leader(1).learner().has_backlog(), "behind: {is_behind_relay}");
     }
@@ -366,7 +356,7 @@ fn a_follower_does_not_wait_for_a_relay_that_has_no_room_for_the_log() {
     let end = cluster.leader(0).learner().first_unchosen();
     assert!(cluster.leader(2).learner().first_unchosen() < end);
 
-    let order = order_view(&mut cluster, 2);
+    let order = cluster.order_view(2, Wanted::Current);
     cluster.until(|_| order.poll(Waker::noop()).is_ready());
     assert!(cluster.leader(2).learner().first_unchosen() >= end);
     assert!(cluster.leader(1).learner().backlog_end() < end, "it has waited for the relay");
@@ -486,7 +476,7 @@ fn a_snapshot_answers_a_local_read() {
         cluster.narrow_link(2, kind, 1000);
     }
     put_bytes(&mut cluster, 2000);
-    let order = order_view(&mut cluster, 2);
+    let order = cluster.order_view(2, Wanted::Current);
     cluster.change(Plan::Remove(3));
     cluster.pass(2 * SECOND);
     assert!(order.poll(Waker::noop()).is_pending());
@@ -699,6 +689,53 @@ fn no_election_follows_if_no_leader_can_save_a_snapshot() {
     fill_log(&mut cluster, 0);
     cluster.pass(MAX_WAIT + SECOND);
     assert_eq!(cluster.elections().len(), elections);
+}
+
+#[test]
+fn writes_that_wait_for_a_snapshot_go_on_as_soon_as_the_disk_has_room() {
+    let mut cluster = with_little_memory();
+    for member in &cluster.members {
+        member.roles[0].disk.refuse_snapshots(true);
+    }
+    fill_log(&mut cluster, 0);
+    cluster.pass(SECOND);
+    for member in &cluster.members {
+        member.roles[0].disk.refuse_snapshots(false);
+    }
+    let took = cluster.until(|cluster| cluster.leader(0).snapshots().saving().is_none());
+    assert!(took < SECOND / 4, "{took:?}");
+    assert!(cluster.put() < SECOND / 4);
+}
+
+/// A primary that has restarted from a later snapshot cannot fill an acceptor's gap. So it asks the others for a snapshot.
+#[test]
+fn a_snapshot_that_the_primary_asks_for_keeps_the_log_before_a_change_of_members() {
+    let mut cluster = with_spare();
+    cluster.elect(0);
+    cluster.put();
+    cluster.change(Plan::Add(SPARE));
+    cluster.pass(SECOND);
+    let kept = |cluster: &Script, member| cluster.leader(member).snapshots().kept_until();
+    let for_change = kept(&cluster, 1);
+    cluster.kill(2);
+    let usual = std::mem::replace(&mut cluster.config.limits.snapshot, 1);
+    cluster.restart(0);
+    cluster.put();
+    cluster.until(|cluster| kept(cluster, 0) > for_change);
+    cluster.config.limits.snapshot = usual;
+    cluster.restart(0);
+    cluster.elect(0);
+    cluster.start(2);
+    cluster.until(|cluster| kept(cluster, 1) > for_change);
+    cluster.pass(SECOND);
+
+    let mut next = Instance(0);
+    while next < kept(&cluster, 1) {
+        let pages = cluster.exchange(1, &StatusRequest::Log(next));
+        let [Report::Log(page)] = &pages[..] else { panic!("{pages:?}") };
+        assert_eq!(page.first, next);
+        next = next.plus(page.entries.len() as u64);
+    }
 }
 
 /// The pre-vote needs its answer, and no primary is left to tell it of the epoch.

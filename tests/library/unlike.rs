@@ -6,11 +6,10 @@ use std::time::Duration;
 use super::common::{Cluster, first_request, three_members};
 use super::machines::{Diary, FULL, Sum, WELL};
 use super::script::{MILLI, NO_SNAPSHOTS, SECOND, Script, members, three_with};
-use crate::env::folder::Folder;
 use crate::membership::party::Party;
 use crate::paxos::{Message, leader};
-use crate::status::{Concerns, Report};
-use crate::storage::snapshots::{Transfer, is_snapshot};
+use crate::status::{Concerns, Report, StatusRequest};
+use crate::storage::snapshots::Transfer;
 use crate::*;
 
 const DAY: i64 = 86_400_000;
@@ -80,6 +79,14 @@ fn whoever_panics_where_another_leader_applies_differs_and_a_restart_mends_it() 
 }
 
 #[test]
+fn leaders_that_have_panicked_do_not_outvote_the_sound_one_with_their_digests() {
+    let mut cluster = counting(3, NO_SNAPSHOTS, &[1, 2], 0);
+    assert_eq!(cluster.ask(b"large"), count(2));
+    cluster.pass(5 * SECOND);
+    assert_eq!((cluster.ask(b"small"), differing(&mut cluster)), (count(3), vec![1, 2]));
+}
+
+#[test]
 fn a_leader_that_differs_serves_nobody_even_alone_and_after_a_restart() {
     let mut cluster = counting(2, 1 << 20, &[1], 0);
     assert_eq!((cluster.ask(b"large"), differing(&mut cluster)), (count(2), vec![1]));
@@ -140,12 +147,12 @@ fn a_snapshot_with_a_difference_keeps_its_leader_out_until_it_is_removed() {
     cluster.start_with_machine(1, WELL);
     cluster.pass(500 * MILLI);
     assert_eq!(differing(&mut cluster), [1]);
+    let links = cluster.isolate(1);
+    cluster.start_with_machine(1, WELL);
+    assert_eq!(differing(&mut cluster), [1], "readers get its state before any peer has answered");
+    cluster.repair(&links);
     cluster.kill(1);
-    let mut disk = cluster.members[1].roles[0].disk.clone();
-    for name in disk.files().keys().filter(|name| is_snapshot(name)) {
-        disk.remove(name).unwrap();
-    }
-    cluster.members[1].has_damaged_snapshot = true;
+    cluster.remove_snapshots(1);
     cluster.start_with_machine(1, WELL);
     cluster.elect(1);
     assert_eq!((cluster.ask(b"small"), differing(&mut cluster)), (count(4), vec![]));
@@ -173,10 +180,12 @@ fn a_state_that_differs_is_not_rescued() {
     let Ok(Outcome::Done(Done { instance, .. })) = done else { panic!("{done:?}") };
     cluster.stop();
     let file = cluster.folder.join(&cluster.config.members[0].data).join("leader/panics");
-    std::fs::write(file, format!("differs {}\n", instance.0)).unwrap();
+    std::fs::write(&file, format!("differs {}\n", instance.0)).unwrap();
     let read = |machine| Rescued::read(&cluster.config, &cluster.folder, "n1", &machine, false);
     assert_matches!(read(AnyStateMachine::new(FULL)), Err(RescueError::Differs(..)));
     assert_eq!(read(AnyStateMachine::new(WELL)).unwrap().commands, 1);
+    std::fs::write(file, format!("outvoted {}\n", instance.0)).unwrap();
+    assert_matches!(read(AnyStateMachine::new(WELL)), Err(RescueError::Differs(..)));
 }
 
 /// A host checks at each turn that its chain ends where its log ends.
@@ -265,8 +274,7 @@ fn a_lock_lasts_its_time_when_all_clocks_step_and_the_primary_restarts() {
         assert!(clocks.time_ahead.is_some_and(|ahead| (ahead + step).abs() < 10), "{clocks:?}");
         cluster.restart(0);
         cluster.elect(0);
-        lasts_its_time(&mut cluster, began);
-        cluster.pass(200 * MILLI);
+        lasts_at_least_its_time(&mut cluster, began);
         assert_eq!(
             concerns(&mut cluster, 0).clocks.time_ahead,
             None,
@@ -275,19 +283,70 @@ fn a_lock_lasts_its_time_when_all_clocks_step_and_the_primary_restarts() {
     }
 }
 
-#[test]
-fn a_lock_lasts_its_time_when_all_members_restart_after_a_step() {
-    for step in [-DAY, DAY] {
-        let mut cluster = locked([0; 3]);
-        let began = cluster.now();
-        step_clocks(&mut cluster, step);
-        cluster.pass(200 * MILLI);
-        restart_all(&mut cluster);
-        lasts_its_time(&mut cluster, began);
+/// Returns the time by which the gateway tells how long a key has left.
+fn time_for_clients(cluster: &mut Script) -> Duration {
+    let primary = cluster.primary();
+    match cluster.exchange(primary, &StatusRequest::Clocks(0))[..] {
+        [Report::Clocks(clocks)] => clocks.time.unwrap(),
+        _ => panic!("no time"),
     }
 }
 
-/// The followers need some time to copy and save a jump of the cluster's time. Each round restarts them later.
+/// Checks that the lock ends four seconds after this time, or at most a stamp and an election later.
+fn lasts_at_least_its_time(cluster: &mut Script, began: Duration) {
+    cluster.pass(began + 3990 * MILLI - cluster.now());
+    assert_eq!(keys(cluster), 1);
+    cluster.pass(1500 * MILLI);
+    assert_eq!(keys(cluster), 0);
+}
+
+#[test]
+fn an_outage_extends_a_lock_whatever_the_clocks_say_afterwards() {
+    for (step, snapshot) in [(-DAY, NO_SNAPSHOTS), (0, NO_SNAPSHOTS), (DAY, NO_SNAPSHOTS), (DAY, 1)]
+    {
+        let mut settings = members(3);
+        settings.limits.snapshot = snapshot;
+        let mut cluster = Script::new(settings);
+        lock(&mut cluster);
+        let began = cluster.now();
+        cluster.pass(2500 * MILLI);
+        let before = time_for_clients(&mut cluster);
+        for member in 0..3 {
+            cluster.kill(member);
+        }
+        let outage = 10 * SECOND;
+        cluster.pass(outage);
+        step_clocks(&mut cluster, step);
+        for member in 0..3 {
+            cluster.start(member);
+        }
+        assert!(time_for_clients(&mut cluster).abs_diff(before) < SECOND);
+        lasts_at_least_its_time(&mut cluster, began + outage);
+        cluster.finish();
+        let end = cluster.leader(0).learner().first_unchosen();
+        cluster.pass(3 * SECOND);
+        assert_eq!(cluster.leader(0).learner().first_unchosen(), end, "no stamps without timers");
+    }
+}
+
+#[test]
+fn a_timer_from_a_log_without_stamps_keeps_its_deadline() {
+    let mut cluster = Script::new(members(3));
+    let date = time_for_clients(&mut cluster);
+    let set = KvOperation::Set {
+        key: b"lock".into(),
+        value: Vec::new(),
+        condition: KvCondition::Always,
+        expire: Some(64 * SECOND),
+    };
+    let a_minute_ago = (date - 60 * SECOND).as_millis() as u64;
+    let start = KvOperation::Start { timers: 1, time: a_minute_ago };
+    assert!(cluster.ask(&KvOperation::encode(&[set, start]).unwrap()).is_some());
+    let began = cluster.now();
+    lasts_its_time(&mut cluster, began);
+}
+
+/// The followers may or may not have copied the jump of the cluster's time. Each round restarts them later.
 #[test]
 fn a_lock_lasts_its_time_when_all_members_restart_just_after_the_time_has_jumped() {
     for (step, delay) in
@@ -308,10 +367,7 @@ fn a_lock_lasts_its_time_when_all_members_restart_just_after_the_time_has_jumped
         for follower in [1, 2] {
             cluster.restart(follower);
         }
-        cluster.pass(began + 3900 * MILLI - cluster.now());
-        assert_eq!(keys(&cluster), 1, "{step} {delay}");
-        cluster.pass(SECOND);
-        assert_eq!(keys(&cluster), 0, "{step} {delay}");
+        lasts_at_least_its_time(&mut cluster, began);
     }
 }
 

@@ -99,5 +99,5 @@ fn the_program_takes_a_large_command_and_notices_a_member_that_differs() {
         assert!(Instant::now() < deadline, "n3 does not apply the command");
     }
     cluster.propose("INSERT INTO t VALUES (2)");
-    cluster.await_status(1, "n3/leader: has another state than n1 and n2");
+    cluster.await_status(1, "n3/leader: has another state than most leaders");
 }

@@ -1,10 +1,10 @@
 //! Keeps the log that a change of members would delete before its time.
 //!
 //! A change is released by a snapshot, however short the log is, and acceptors then delete their votes. So a leader
-//! first writes the decrees since its last snapshot to a file `history-FIRST-END`. It reads these files for `synod log`
-//! and for new leaders, and deletes them once a snapshot is due by the limit `snapshot`. None is ever due if changes
-//! come more often, so it also deletes the oldest files when all together exceed that limit, or number more than
-//! [`MOST_HISTORIES`].
+//! first writes the decrees since its last snapshot to a file `history-FIRST-END`, and so it does for each later
+//! snapshot that comes early. It reads these files for `synod log` and for new leaders,
+//! and deletes them once a snapshot is due by the limit `snapshot`. None is ever due if changes come more often, so it
+//! also deletes the oldest files when all together exceed that limit, or number more than [`MOST_HISTORIES`].
 //!
 //! The format is that of an [increment], whose chunks also list the instances that were applied.
 

@@ -71,6 +71,10 @@ pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Limit<Duration> =
     Limit::new(RETRY_AFTER, Site::EarlySnapshotRetries, Duration::from_millis(100));
 
+/// The same time while writes wait for the snapshot. Otherwise attempts are rare, because each may fill the disk for a
+/// moment, and so make a write of the journal fail.
+const URGENT_RETRY_PAUSE: Duration = Duration::from_millis(100);
+
 /// Writes a leader's snapshots, and fetches snapshots from other leaders, in the background. By default, a snapshotter
 /// has no folder, and no snapshot becomes durable.
 #[derive(Debug, Default)]
@@ -139,6 +143,11 @@ impl Snapshotter {
     /// The first decrees that a history has at or after this instance.
     pub fn history(&self, from: Instance) -> Result<Option<Excerpt>, SnapshotError> {
         self.dir.as_ref().map_or(Ok(None), |dir| dir.history(from))
+    }
+
+    /// Shortens the pause after a failed attempt, because writes wait for the snapshot.
+    pub fn hurry(&mut self, now: Instant) {
+        self.rests_until = self.rests_until.min(Some(now + URGENT_RETRY_PAUSE));
     }
 
     /// Continues to write the snapshot. Returns true once the snapshot is durable. After an error, the snapshotter
