@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use synod::Certificates;
 use synod_etcd::api::*;
-use synod_etcd::client::Client;
 use synod_etcd::peers::ask::{self, Failure};
 use synod_etcd::settings::{Mode, Settings};
 use synod_etcd::tls::files::Kind;
@@ -219,30 +218,33 @@ async fn a_running_member_takes_a_new_authority_and_shows_its_new_certificate() 
 #[tokio::test]
 async fn a_follower_that_can_read_but_not_write_says_that_it_has_no_leader() {
     let mut cluster = Cluster::empty(3, &[]).for_peers().with_https_for_peers();
-    let (root, stranger) = (Holder::root("root"), Holder::root("stranger"));
-    let usual = save(&cluster.folder, "usual", &root.issue("usual"), &[&root]);
-    for n in 0..3 {
-        cluster.run(n, &words(&usual));
+    let root = Holder::root("root");
+    fs::write(cluster.path("crl"), root.revoke(&root.issue("nobody"))).unwrap();
+    let as_server = save(&cluster.folder, "server", &root.issue("server"), &[&root]);
+    let as_clients = ["a", "b", "c"].map(|name| root.issue(name));
+    for (n, holder) in as_clients.iter().enumerate() {
+        let files = save(&cluster.folder, &peer_name(n), holder, &[]);
+        let mut options = vec!["--peer-crl-file=crl".to_owned()];
+        options.extend(files[..2].iter().map(|option| option.replace("--peer-", "--peer-client-")));
+        cluster.run(n, &[words(&as_server), words(&options)].concat());
     }
-    let lease = LeaseId { id: cluster.client(2).await.lease(3600).await };
-    cluster.kill(2);
-    cluster.primary().await;
+    let follower = (cluster.primary().await + 1) % 3;
+    let (etcd, url) = (cluster.client(follower).await, cluster.url(follower));
+    let lease = LeaseId { id: etcd.lease(3600).await };
+    cluster.log_with(follower, "ready for clients").await;
 
-    let mut options = save(&cluster.folder, "cut", &root.issue("cut"), &[&root, &stranger]);
-    let as_client = save(&cluster.folder, "client", &stranger.issue("client"), &[]);
-    options.extend(as_client[..2].iter().map(|option| option.replace("--peer-", "--peer-client-")));
-    cluster.run(2, &words(&options));
-    let connect = async || Client::connect(&cluster.url(2), None).await.ok();
-    let etcd = Etcd(eventually("the follower listens", connect).await);
-    eventually("the follower reads", async || etcd.range(get("a")).await.ok()).await;
-
-    assert_eq!(http_text(&cluster.url(2), "GET /health", "").await.0, 503);
-    assert_eq!(etcd.alarm(default()).await, Err(NO_LEADER));
-    let has_no_leader = async || {
-        let (_, page) = http_text(&cluster.url(2), "GET /metrics", "").await;
-        page.contains("\netcd_server_has_leader 0\n").then_some(())
+    fs::write(cluster.path("next"), root.revoke(&as_clients[follower])).unwrap();
+    fs::rename(cluster.path("next"), cluster.path("crl")).unwrap();
+    let reads_without_a_leader = async || {
+        for _ in 0..10 {
+            etcd.range(get("a")).await.ok()?;
+            etcd.status().await.ok().filter(|status| status.leader == 0)?;
+        }
+        Some(())
     };
-    eventually("no leader", has_no_leader).await;
+    eventually("the follower reads, and has no leader", reads_without_a_leader).await;
+    assert_eq!(http_text(&url, "GET /health", "").await.0, 503);
+    assert!(http_text(&url, "GET /metrics", "").await.1.contains("\netcd_server_has_leader 0\n"));
+    assert_eq!(etcd.alarm(default()).await, Err(NO_LEADER));
     assert_eq!(etcd.renew(lease).await, Err(NO_LEADER));
-    assert_eq!(etcd.range(get("a")).await.unwrap().count, 0);
 }

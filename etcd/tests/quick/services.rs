@@ -1,11 +1,14 @@
 //! The calls of the API at real members.
 
+use std::time::Duration;
+
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use synod_etcd::api::*;
 use synod_etcd::url::Url;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use crate::common::cluster::*;
 use crate::common::*;
@@ -293,7 +296,8 @@ async fn a_member_without_a_quorum_says_so_and_serves_what_it_has() {
     renewals.next::<LeaseResponse>().await.unwrap();
     (0..3).filter(|n| *n != primary).for_each(|n| cluster.kill(n));
     assert_eq!(stream.next::<WatchResponse>().await, Err(status::NO_LEADER));
-    assert_eq!(renewals.next::<LeaseResponse>().await, Err(status::NO_LEADER));
+    let ended = timeout(Duration::from_secs(60), renewals.next::<LeaseResponse>()).await;
+    assert_eq!(ended, Ok(Err(status::NO_LEADER)));
     assert_eq!(strict.range(get("a")).await, Err(status::NO_LEADER));
     assert_eq!(http(&cluster.url(primary), "GET /health", "").await.0, 503);
     assert_eq!(etcd.range(RangeRequest { serializable: true, ..get("a") }).await.unwrap().count, 1);
