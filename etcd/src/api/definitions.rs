@@ -40,6 +40,7 @@ pub const DEACTIVATE: i32 = 2;
 /// The types of alarms. In a request for the list, `NO_ALARM` means all types.
 pub const NO_ALARM: i32 = 0;
 pub const NOSPACE: i32 = 1;
+pub const CORRUPT_ALARM: i32 = 2;
 
 super::messages! {
     ResponseHeader {

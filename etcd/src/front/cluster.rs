@@ -95,7 +95,7 @@ impl Front {
         if request.action == ACTIVATE && ![NO_ALARM, NOSPACE].contains(&request.alarm) {
             return Err(Status::new(
                 UNIMPLEMENTED,
-                "synod-etcd: the only alarm is NOSPACE; `synod-etcd status` tells if members differ",
+                "synod-etcd: the only alarm to raise is NOSPACE; `synod-etcd status` tells if members differ",
             ));
         }
         if let ACTIVATE | DEACTIVATE = request.action {
@@ -107,6 +107,9 @@ impl Front {
         self.check_health().await?;
         let view = self.current().await?;
         let mut alarms = view.meta.alarms.clone();
+        if self.metrics.state_differs() {
+            alarms.push(AlarmMember { member_id: self.member_id, alarm: CORRUPT_ALARM });
+        }
         if request.alarm != NO_ALARM {
             alarms.retain(|raised| raised.alarm == request.alarm);
         }

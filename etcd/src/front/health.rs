@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use synod::Outcome;
+use synod::{Instance, Outcome};
 use tokio::sync::{Notify, watch as latest};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
@@ -34,13 +34,15 @@ impl Front {
     pub(super) async fn probe_quorum(&self) {
         let mut interval = interval(PROBE_INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut earlier_write = self.last_write();
         loop {
             tokio::select! {
                 _ = interval.tick() => {}
                 () = self.health.wants_probe.notified() => {}
             }
             let read = timeout(PROBE_TIMEOUT, self.reader.current());
-            let (reaches_primary, read) = tokio::join!(self.reaches_primary(), read);
+            let (reaches_primary, read) = tokio::join!(self.reaches_primary(earlier_write), read);
+            earlier_write = self.last_write();
             let has_quorum = reaches_primary && read.is_ok_and(|view| view.is_ok());
             if *self.has_quorum.borrow() != has_quorum {
                 self.has_quorum.send_replace(has_quorum);
@@ -49,8 +51,11 @@ impl Front {
         }
     }
 
-    async fn reaches_primary(&self) -> bool {
-        let earlier_write = self.last_write();
+    /// Returns true if the primary answers a probe, or has done a write of this member after `earlier_write`.
+    async fn reaches_primary(&self, earlier_write: Instance) -> bool {
+        if self.last_write() > earlier_write {
+            return true;
+        }
         let is_answered = match self.client.read(PROBE, PROBE_TIMEOUT) {
             Ok(probe) => matches!(probe.await, Outcome::Done(_)),
             Err(_) => false,
@@ -74,6 +79,9 @@ impl Front {
 
     /// Returns the reason why this member cannot serve, in etcd's words, or `None` if it can.
     pub async fn health(&self, is_serializable: bool, counts_alarms: bool) -> Option<&'static str> {
+        if self.metrics.state_differs() {
+            return Some("ALARM CORRUPT");
+        }
         if !is_serializable && self.check_health().await.is_err() {
             return Some("RAFT NO LEADER");
         }

@@ -145,6 +145,12 @@ impl Metrics {
         of_roles.filter(|sample| sample.value() == 1.0).count()
     }
 
+    /// Returns true if this member's store differs from another's, and no majority shares it.
+    pub fn state_differs(&self) -> bool {
+        let samples = self.member.read();
+        samples.iter().any(|sample| sample.name() == "synod_state_differs" && sample.value() == 1.0)
+    }
+
     pub fn render(&self, standing: &Standing<'_>) -> String {
         let mut page = Page::default();
         self.write_server(&mut page, standing);
