@@ -27,7 +27,7 @@ use crate::status::Page;
 /// The history is read from leaders, which may not know the latest commands yet, but the printed part of the history
 /// never changes. If no leader has kept instances that belong into the output, a line with the operation "gap" takes
 /// their place, whatever --prefix says. Its field `last` is the last missing instance. Without --follow, the exit code
-/// is then 1.
+/// is then 1. It is 3 if no quorum confirms that the output has all commands that were done, unless --leader is given.
 ///
 /// With --json, the output has one object for each instance. The field `operation` of each object is "put", "get",
 /// "delete", "cas", "list", "no-op" or "propose". The operation "propose" stands for bytes that are not a command of
@@ -72,12 +72,12 @@ const REST: Duration = Duration::from_millis(100);
 /// With `--follow`, the command asks another leader if it gets no answer or no new commands for this time, because the
 /// current leader may be down or cut off. The waiting time grows as long as no leader answers.
 const TURN: Duration = Duration::from_millis(300);
-/// The longest wait for the other leaders, if one has trimmed what is asked for.
+/// The longest wait for the list of members, and for the other leaders if one has trimmed what is asked for.
 const SEARCH: Duration = Duration::from_secs(1);
 
 pub(super) fn run(args: &Args) -> Exit {
     let file = args.file.read_for_client().map_err(fail_by(Verdict::BadUse))?;
-    let (config, end) = file.current_with_end();
+    let (config, mut end) = file.current_with_end(SEARCH);
     check_leader(&config, args.leader.as_deref()).map_err(fail_by(Verdict::BadUse))?;
     let mut printer = Printer {
         args,
@@ -88,11 +88,19 @@ pub(super) fn run(args: &Args) -> Exit {
     };
     if !args.follow {
         printer.print().map_err(fail_by(Verdict::NotDone))?;
+        if end.is_none() && args.leader.is_none() && !is_lost() {
+            // An election may have been under way.
+            end = file.current_with_end(printer.within).1;
+            if end.is_some() {
+                printer.print().map_err(fail_by(Verdict::NotDone))?;
+            }
+        }
         if end.is_none_or(|end| printer.cursor.next() < end) && args.leader.is_none() && !is_lost()
         {
             warn(
                 "synod: no quorum has confirmed the end of this log, so later commands may be missing",
             );
+            return Ok(Verdict::Unknown);
         }
         return Ok((!printer.has_gap).into());
     }

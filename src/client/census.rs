@@ -467,8 +467,10 @@ const BRIEFLY: Duration = Duration::from_millis(500);
 
 impl ClusterConfig {
     /// Like [`current`](Self::current), with an instance above all writes so far, if a quorum confirms one.
-    pub(crate) fn current_with_end(&self) -> (Self, Option<crate::paxos::Instance>) {
-        let within = Duration::from_secs(1);
+    pub(crate) fn current_with_end(
+        &self,
+        within: Duration,
+    ) -> (Self, Option<crate::paxos::Instance>) {
         match Census::take(self, within, |it| it.confirmed().is_some()) {
             Ok(census) => (census.list().config, census.confirmed().map(|it| it.until)),
             Err(_) => (self.clone(), None),

@@ -36,6 +36,18 @@ fn with_bind(file: String, ip: &str) -> String {
     })
 }
 
+#[test]
+fn a_log_whose_end_no_quorum_confirms_does_not_pass_for_complete() {
+    let (cluster, log) = (Cluster::new("unconfirmed"), Log::new());
+    let mut members = cluster.start(&log);
+    cluster.put("colour", "blue");
+    assert!(cluster.done(&["log"]).contains("blue"));
+    stop(members.split_off(1));
+    let output = cluster.synod(&[&["log", "--timeout", "1"][..], &CONFIG].concat());
+    assert_eq!(output.status.code(), Some(3), "{}", err(&output));
+    assert!(err(&output).contains("later commands may be missing"), "{}", err(&output));
+}
+
 /// The host name of one member does not resolve, so this member is down. The other members start, and all commands
 /// work. After the file is corrected, the member returns, and the others need not restart.
 #[test]
