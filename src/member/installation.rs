@@ -152,13 +152,21 @@ impl<'a> Installation<'a> {
         Ok(())
     }
 
-    /// Prepares all roles, the leader first.
+    /// Prepares all roles, the leader first. At the first start, also checks the configuration.
     pub(super) fn prepare_all(
         &self,
         machine: &AnyStateMachine,
         without: &BTreeSet<String>,
     ) -> Result<Vec<(RoleKind, PreparedRole)>, StartError> {
-        self.roles().map(|(kind, _)| Ok((kind, self.prepare(kind, machine, without)?))).collect()
+        let mut prepared = Vec::new();
+        for (kind, _) in self.roles() {
+            prepared.push((kind, self.prepare(kind, machine, without)?));
+        }
+        // A member that has run may have data, which no setting must put out of reach.
+        if prepared.iter().all(|(_, role)| role.recovered.entries == 0) {
+            self.config.check_changeable().map_err(super::invalid)?;
+        }
+        Ok(prepared)
     }
 
     /// Prepares a role with the state from its journal. The role applies commands to the state machine `machine`. The

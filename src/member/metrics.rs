@@ -13,7 +13,7 @@ use crate::host::reporter::{Reporter, Series};
 use crate::host::telemetry::meter::Reading;
 use crate::membership::party::{Party, RoleKind};
 use crate::net::udp::Udp;
-use crate::status::{HealthState, LeaderStatus, Noticed, RoleFinding, RoleStatus, topic};
+use crate::status::{HealthState, LeaderStatus, RoleStatus, topic};
 use crate::system::files::free_bytes;
 
 /// Reads the metrics of a member, for a program that serves them itself.
@@ -85,15 +85,6 @@ impl MetricsReader {
         all.sort_by_key(|sample| sample.name);
         all
     }
-
-    /// Returns true if this member's state is known to differ from another leader's, and no majority shares it. Such a
-    /// member is not healthy, even if it still serves. This is the metric `synod_state_differs`.
-    pub fn state_differs(&self) -> bool {
-        self.roles.iter().any(|(_, probe)| {
-            let reading = probe.reading.lock().unwrap_or_else(PoisonError::into_inner);
-            reading.as_ref().is_some_and(|reading| state_differs(&reading.noticed))
-        })
-    }
 }
 
 impl MetricSample {
@@ -145,17 +136,12 @@ fn sample(name: &'static str, help: &'static str, value: Value) -> MetricSample 
     MetricSample { name, help, labels: Vec::new(), value }
 }
 
-fn state_differs(noticed: &Noticed) -> bool {
-    let is_mismatch = |finding: &RoleFinding| {
-        finding.about == topic::STATE && finding.state == HealthState::Inconsistent
-    };
-    noticed.concerns.differs.is_some() || noticed.findings.iter().any(is_mismatch)
-}
-
 #[rustfmt::skip]
 fn of_leader(leader: &LeaderStatus, Reading { noticed, totals, lag, peers, has_quorum, .. }: &Reading) -> Vec<MetricSample> {
     let (store, chosen) = (noticed.store.unwrap_or_default(), leader.first_unchosen.0);
     let offset = noticed.concerns.clocks.offsets.iter().map(|(_, by)| by.unsigned_abs() / 1000).max();
+    let digest_differs = noticed.findings.iter().any(|it| it.about == topic::STATE && it.state == HealthState::Inconsistent);
+    let differs = digest_differs || noticed.concerns.differs.is_some();
     let mut all = vec![
         sample("synod_primary", "1 if this member takes itself for the primary", Gauge((leader.stance == "primary").into())),
         sample("synod_has_quorum", "0 if too many acceptors owe answers", Gauge((*has_quorum).into())),
@@ -168,7 +154,7 @@ fn of_leader(leader: &LeaderStatus, Reading { noticed, totals, lag, peers, has_q
         sample("synod_sessions", "Clients that are remembered", Gauge(leader.sessions)),
         sample("synod_store_bytes", "Memory of the state machine", Gauge(store.bytes)),
         sample("synod_store_limit_bytes", "The size at which puts are refused", Gauge(store.limit)),
-        sample("synod_state_differs", "1 if the state is not that of the other leaders", Gauge(state_differs(noticed).into())),
+        sample("synod_state_differs", "1 if the state is not that of the other leaders", Gauge(differs.into())),
         sample("synod_clock_offset_seconds", "The largest known difference from another leader's clock", Gauge(offset.unwrap_or(0))),
     ];
     for (peer, is_up) in peers {

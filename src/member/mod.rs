@@ -203,18 +203,13 @@ impl Member {
         let news = News::default();
         let events = news.subscribe();
         let prepared = installation.prepare_all(machine, &conditions.without)?;
-        // A member that has run may have data, which no setting must put out of reach.
-        if prepared.iter().all(|(_, role)| role.recovered.entries == 0) {
-            config.check_changeable().map_err(invalid)?;
-        }
         // All sockets are open before any role starts, so that the roles receive each other's handshakes.
         let sockets = config.bind_all(installation.member, &keys)?.into_iter().map(Arc::new);
         for ((kind, mut prepared), socket) in prepared.into_iter().zip(sockets) {
-            let role_name = format!("{name}/{}", kind.name());
             (prepared.role.me.speaks, prepared.role.services.bell) = (speaks, news.bell.clone());
             if let Some(gossip) = &mut prepared.role.services.gossip {
                 gossip.upgrade_delay = upgrade_delay(speaks);
-                let role = (role_name, installation.path(kind));
+                let role = (format!("{name}/{}", kind.name()), installation.path(kind));
                 let memory = config.memory_allows(installation.member);
                 let announcer =
                     Announcer::new(config, role, memory, &socket, &news, roles.is_empty());
