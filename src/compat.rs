@@ -9,9 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use thiserror::Error;
 
+use crate::advice::{Remedy, advice};
 use crate::membership::identity::{ClusterId, Founder};
 use crate::paxos::Quorums;
-use crate::storage::journal::disk::advice;
+use crate::storage::journal::disk;
 use crate::wire::certificates::Certificates;
 
 /// A host and a port, such as `node1.example.org:7101`, `127.0.0.1:7101` or `[::1]:7101`.
@@ -196,6 +197,7 @@ pub(crate) fn remembered<'a>(
 
 /// The error with which a leader or an acceptor has stopped.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum HostError {
     /// The journal could not make a record durable.
     #[error("cannot save, so nothing more is sent: {0}{remedy}", remedy = remedy(.0))]
@@ -204,19 +206,41 @@ pub enum HostError {
     /// older than the version that the cluster runs.
     #[error("{blame}{0}", blame = blame(.0))]
     Broken(&'static str),
-    /// A peer remembers a different journal for this role, or an epoch has removed or replaced the role.
-    #[error("{}", lost(member, peer))]
+    /// A peer remembers a different journal for this role.
+    #[error(
+        "{member} has run before with another journal ({peer} remembers it): its disk is lost, and so is what it \
+         promised, so it must not vote again. {advice}",
+        advice = put_back()
+    )]
     Lost {
         /// The name of the role that has run before.
         member: String,
-        /// The name of the role that remembers a different journal, or "epoch" and its number.
+        /// The name of the role that remembers a different journal.
         peer: String,
+    },
+    /// A change of members has removed this role, or has given it another disk.
+    #[error(
+        "{member} {fate} in epoch {epoch} or before. {advice}",
+        fate = if *is_replaced { "has got another disk" } else { "was removed from the cluster" },
+        advice = advice(
+            Remedy::Rejoin,
+            "Switch the machine off, or empty its data directory and start it with --join"
+        )
+    )]
+    Removed {
+        /// The name of the role.
+        member: String,
+        /// The first epoch without this disk that the role has heard of.
+        epoch: u32,
+        /// True if that epoch has a role of the same name.
+        is_replaced: bool,
     },
     /// A peer remembers more entries than this role's journal has.
     #[error(
         "{member} began with a journal of {found} entries, and {peer} remembers that it had {remembered}: \
          this is an older copy, such as a backup, and the promises made since are missing in it, so it must \
-         not vote again. {PUT_BACK}"
+         not vote again. {advice}",
+        advice = put_back()
     )]
     WentBack {
         /// The name of the role whose journal is an older copy.
@@ -230,8 +254,14 @@ pub enum HostError {
     },
 }
 
-const PUT_BACK: &str = "If you still have its latest data directory, put that back. If not, start it with --join on \
-    an empty one, and say `synod member replace`. See docs/recovery.md";
+fn put_back() -> String {
+    advice(
+        Remedy::Rejoin,
+        "If you still have its latest data directory, put that back. If not, start it with --join on an empty one, and \
+         say `synod member replace`. If most members run from older copies, say `synod recover` with the newest. See \
+         docs/recovery.md",
+    )
+}
 
 fn blame(words: &str) -> &'static str {
     if words.starts_with("the cluster ") {
@@ -241,32 +271,15 @@ fn blame(words: &str) -> &'static str {
     }
 }
 
-fn lost(member: &str, peer: &str) -> String {
-    match peer.contains('/') {
-        true => format!(
-            "{member} has run before with another journal ({peer} remembers it): its disk is lost, and so is what it \
-             promised, so it must not vote again. {PUT_BACK}"
-        ),
-        false => format!(
-            "{member} was removed, or has got another disk: {peer} does not name this one, so it is refused. Switch the \
-             machine off, or empty its data directory and start it with --join"
-        ),
-    }
-}
-
 /// What an operator can do after an error of the journal, as the end of a sentence.
 fn remedy(error: &io::Error) -> &'static str {
-    match advice(error) {
+    match disk::advice(error) {
         "" => ". Mend the disk, then start the member again",
         advice => advice,
     }
 }
 
 impl HostError {
-    pub(crate) fn unnamed(member: String, epoch: u32) -> Self {
-        HostError::Lost { member, peer: format!("epoch {epoch}") }
-    }
-
     /// `words` begin with "the cluster". The role ends with this error, so it leaks at most one text.
     pub(crate) fn outdated(words: String) -> Self {
         HostError::Broken(words.leak())
@@ -278,7 +291,10 @@ impl HostError {
     pub fn may_pass(&self) -> bool {
         match self {
             HostError::Journal(_) => true,
-            HostError::Broken(_) | HostError::Lost { .. } | HostError::WentBack { .. } => false,
+            HostError::Broken(_)
+            | HostError::Lost { .. }
+            | HostError::Removed { .. }
+            | HostError::WentBack { .. } => false,
         }
     }
 }

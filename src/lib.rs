@@ -41,6 +41,8 @@
 #![cfg_attr(target_family = "wasm", allow(unused_imports))]
 
 #[cfg(not(target_family = "wasm"))]
+mod advice;
+#[cfg(not(target_family = "wasm"))]
 mod bounded;
 #[cfg(feature = "operator")]
 pub mod cli;
@@ -152,7 +154,7 @@ pub use self::{
     member::events::{Event, Events},
     member::metrics::{MetricSample, MetricsReader},
     member::reader::{Look, LookError, Reader, Seen},
-    member::rescue::{RescueError, Rescued},
+    member::rescue::{OwnDisk, RescueError, Rescued},
     member::run::{Ended, Running},
     member::{Conditions, FailedRole, Member, MemberError, RunningRole},
     membership::identity::ClusterId,

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 
 use super::{command, main_of};
+use crate::advice::{ADVISER, Remedy};
 use crate::config::{ClusterConfig, MemberConfig};
 use crate::machine::Machine;
 use crate::machine::kv::KvStore;
@@ -22,6 +23,9 @@ const COMMANDS: [&str; 10] = [
 
 /// The name of the application that this process runs, if it is not `synod`.
 static PROGRAM: OnceLock<&'static str> = OnceLock::new();
+
+/// The operator's names for the members of that application.
+static NAMES: OnceLock<Box<Names>> = OnceLock::new();
 
 /// The certificates of that application, for each configuration that it reads.
 pub(super) static CERTIFICATES: OnceLock<Arc<dyn Certificates>> = OnceLock::new();
@@ -44,6 +48,7 @@ A long reply is shortened, except with --json.";
 
 type Preflight = dyn FnOnce(&MemberConfig) -> Result<Vec<String>, DiskError>;
 type Beside = dyn FnOnce(&Member, &ClusterConfig) -> Result<(), DiskError>;
+type Names = dyn Fn() -> Vec<(String, String)> + Send + Sync;
 type BeforeStop = dyn FnOnce();
 type ReadForeign = dyn Fn(&Path) -> Result<Option<AnyStateMachine>, DiskError>;
 
@@ -111,6 +116,26 @@ impl Application {
     /// Lets all commands use these [certificates](ClusterConfig::set_certificates) in place of a key file.
     pub fn certificates(self, certificates: Arc<dyn Certificates>) -> Self {
         Application { certificates: Some(certificates), ..self }
+    }
+
+    /// Lets messages advise the program's own way to start and change members, where that is not `node` and `member`.
+    /// This holds for the whole process.
+    pub fn advice(self, words: impl Fn(Remedy) -> String + Send + Sync + 'static) -> Self {
+        ADVISER.get_or_init(|| Box::new(words));
+        self
+    }
+
+    /// Lets the log, `status` and `member list` call members as the operator does, if the program has made up their
+    /// names in the configuration. This holds for the whole process.
+    ///
+    /// The function returns pairs of a made-up name and the operator's. A made-up name is replaced wherever it stands in
+    /// a message, so it must be no part of any other word.
+    pub fn member_names(
+        self,
+        pairs: impl Fn() -> Vec<(String, String)> + Send + Sync + 'static,
+    ) -> Self {
+        NAMES.get_or_init(|| Box::new(pairs));
+        self
     }
 
     /// Lets `init --from` also take the backups of another program, such as one that this program replaces.
@@ -246,9 +271,26 @@ impl std::fmt::Debug for Application {
     }
 }
 
-/// Lets a message advise the commands of the running program. `synod node` would start another state machine.
-pub(super) fn with_program_name(text: &str) -> String {
-    PROGRAM.get().map_or_else(|| text.to_owned(), |name| rename_commands(text, name))
+/// Lets a message advise the commands of the running program, and call members as its operator does. `synod node` would
+/// start another state machine.
+pub(super) fn for_operator(text: &str) -> String {
+    let mut text =
+        PROGRAM.get().map_or_else(|| text.to_owned(), |name| rename_commands(text, name));
+    for (made_up, name) in NAMES.get().map(|pairs| pairs()).unwrap_or_default() {
+        text = rename_member(&text, &made_up, &name);
+    }
+    text
+}
+
+fn rename_member(text: &str, made_up: &str, name: &str) -> String {
+    // Such a name would break out of a string of JSON, or of a line.
+    if name.is_empty() || name.contains(|it: char| it.is_control() || it == '"' || it == '\\') {
+        return text.to_owned();
+    }
+    // The member's folder has the made-up name.
+    let folder = format!("data/{made_up}");
+    let parts: Vec<String> = text.split(&folder).map(|part| part.replace(made_up, name)).collect();
+    parts.join(&folder)
 }
 
 fn rename_commands(text: &str, name: &str) -> String {
@@ -315,6 +357,15 @@ mod tests {
         let advice = "Start it: synod node n4 --join. It runs synod 0.1.2, see `synod status`";
         let renamed = "Start it: mine node n4 --join. It runs synod 0.1.2, see `mine status`";
         assert_eq!(rename_commands(advice, "mine"), renamed);
+    }
+
+    #[test]
+    fn a_member_is_renamed_but_not_its_folder_and_not_into_other_json() {
+        let text = "a-07/leader has data/a-07/leader";
+        assert_eq!(rename_member(text, "a-07", "m.1"), "m.1/leader has data/a-07/leader");
+        for name in ["", "\"", "\\", "a\nb"] {
+            assert_eq!(rename_member(text, "a-07", name), text);
+        }
     }
 
     #[test]

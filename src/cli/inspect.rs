@@ -8,6 +8,7 @@ use std::{io, thread};
 use clap::Parser;
 use serde::Serialize;
 
+use super::application::for_operator;
 use super::output::{Exit, Verdict, fail_by, grouped, json, say, table, warn, with_options};
 use crate::env::folder::Directory;
 use crate::membership::Membership;
@@ -75,7 +76,7 @@ struct Unsound {
 
 impl From<JournalError> for Unsound {
     fn from(error: JournalError) -> Self {
-        let words = with_options(&error);
+        let words = for_operator(&with_options(&error));
         let damage = match error {
             JournalError::Damaged { file, at, sound, .. } => {
                 Some(Damage { file, byte: at, last_sound_entry: sound })

@@ -14,6 +14,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{mem, panic, thread};
 
+use super::application::for_operator;
 use super::logging;
 use super::output::write_out;
 
@@ -87,7 +88,7 @@ pub(super) fn start() {
         let name = thread.name().unwrap_or("without a name");
         put(
             Stream::Error,
-            logging::line("ERROR", format!("\nthread '{name}' {panic}\n{backtrace}").trim_end()),
+            &logging::line("ERROR", format!("\nthread '{name}' {panic}\n{backtrace}").trim_end()),
         );
         // After a panic of the main thread, the process ends.
         if name == "main" {
@@ -97,7 +98,8 @@ pub(super) fn start() {
 }
 
 /// Adds text to the log. The text ends with a line break.
-pub(super) fn put(stream: Stream, text: Vec<u8>) {
+pub(super) fn put(stream: Stream, text: &str) {
+    let text = for_operator(text).into_bytes();
     let has_thread = QUEUE.lock().has_thread;
     if has_thread {
         QUEUE.push(stream, text);
@@ -125,7 +127,7 @@ pub(super) struct LogWriter;
 
 impl Write for LogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        put(Stream::Error, line.to_vec());
+        put(Stream::Error, &String::from_utf8_lossy(line));
         Ok(line.len())
     }
 
@@ -177,7 +179,7 @@ impl LogQueue {
             _ => {
                 let note =
                     logging::line("WARN", &format!("synod: log lines missing here: {missing}"));
-                write(stream, &[&b"\n"[..], &note, &text].concat())
+                write(stream, &[b"\n", note.as_bytes(), &text].concat())
             }
         };
         let mut waiting = self.lock();

@@ -80,14 +80,13 @@ pub(super) fn change_level(is_more: bool) -> Option<String> {
 }
 
 /// A line in the format of the log, for words that no level hides.
-pub(super) fn line(level: &str, words: &str) -> Vec<u8> {
-    let Some((Format::Json, ..)) = LOG.get() else { return format!("{words}\n").into() };
+pub(super) fn line(level: &str, words: &str) -> String {
+    let Some((Format::Json, ..)) = LOG.get() else { return format!("{words}\n") };
     let time = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
     format!(
         "{}\n",
         serde_json::json!({ "timestamp": time, "level": level, "message": words.trim() })
     )
-    .into()
 }
 
 #[cfg(test)]

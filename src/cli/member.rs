@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 
+use super::application::for_operator;
 use super::config::{AddressArgs, ConfigFile, seconds};
-use super::output::{Bars, Exit, Verdict, fail, fail_by, grouped, json, say, table, warn};
+use super::output::{
+    Bars, Exit, Verdict, fail, fail_by, grouped, json_of_members, say, table, warn,
+};
 use crate::client::census::{ListedMember, ListedRole, MemberList, RoleState};
 use crate::client::change::{Change, ChangeError};
 use crate::config::{ClusterConfig, MemberConfig};
@@ -200,9 +203,9 @@ fn apply(change: &Change, config: &ClusterConfig, timeout: f64, as_json: bool, d
         ChangeError::Unfinished(_) => fail(error, Verdict::Unknown),
     })?;
     if as_json {
-        json(&members);
+        json_of_members(&members);
     } else {
-        say(format_args!("{done}\n"));
+        say(format_args!("{}\n", for_operator(done)));
         show(&members, config);
     }
     Ok(Verdict::Holds)
@@ -214,7 +217,7 @@ fn list(args: &ListArgs) -> Exit {
         .map_err(fail_by(Verdict::NotDone))?;
     match (args.file, args.json) {
         (true, _) => say(members.config.to_toml().trim_end()),
-        (_, true) => json(&members),
+        (_, true) => json_of_members(&members),
         _ => show(&members, &config),
     }
     members.misplaced.iter().for_each(|words| warn(format_args!("synod: {words}")));
@@ -255,7 +258,8 @@ fn show(list: &MemberList, file: &ClusterConfig) {
             RoleState::OtherDisk => "has a new disk: replace it",
             RoleState::Silent => "no answer",
         };
-        rows.add_row([name, &address(leader), &address(acceptor), disk, &speaks, state]);
+        let name = for_operator(name);
+        rows.add_row([&name, &address(leader), &address(acceptor), disk, &speaks, state]);
     }
     say(rows);
     let listed = config.listed();

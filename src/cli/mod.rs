@@ -36,6 +36,7 @@ use clap_complete::{Shell, generate};
 
 pub use self::application::Application;
 pub use self::ignored::misspelt_variables;
+pub use crate::advice::Remedy;
 use logging::{Format, LOG_VARIABLE};
 use output::{EXIT_CODES, Exit, Verdict, fail, fail_by};
 

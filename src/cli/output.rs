@@ -9,7 +9,7 @@ use std::time::Duration;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
-use super::application::with_program_name;
+use super::application::for_operator;
 use super::config::key_refusal;
 use super::log_queue::{self, Stream};
 use super::logging::line;
@@ -89,7 +89,7 @@ pub(crate) fn say_bytes(bytes: &[u8]) {
 
 /// Writes a line to the standard output, but waits only for a moment if nobody reads it.
 pub(crate) fn announce(text: impl Display) {
-    log_queue::put(Stream::Output, line("INFO", &text.to_string()));
+    log_queue::put(Stream::Output, &line("INFO", &text.to_string()));
     log_queue::flush();
 }
 
@@ -139,13 +139,14 @@ pub(crate) fn end(verdict: Verdict) -> Verdict {
 
 /// Writes a line to the standard error, but waits only for a moment if nobody reads it.
 pub(crate) fn warn(text: impl Display) {
-    log_queue::put(Stream::Error, line("WARN", &text.to_string()));
+    log_queue::put(Stream::Error, &line("WARN", &text.to_string()));
     log_queue::flush();
 }
 
 /// An error of the library as text for users of the command line, with an option in place of the library's call.
 pub(crate) fn with_options(error: impl Display) -> String {
-    with_program_name(&error.to_string())
+    error
+        .to_string()
         .replace("call `Member::create`", "start it with --new")
         .replace("`Member::create`", "--new")
         .replace("call `Member::join`", "start it with --join")
@@ -172,6 +173,14 @@ pub(crate) type Exit = Result<Verdict, Verdict>;
 pub(crate) fn json(value: &impl Serialize) {
     match serde_json::to_string(value) {
         Ok(text) => say(text),
+        Err(error) => warn(format_args!("synod: cannot write JSON: {error}")),
+    }
+}
+
+/// Prints JSON that describes members, with the operator's names for them.
+pub(crate) fn json_of_members(value: &impl Serialize) {
+    match serde_json::to_string(value) {
+        Ok(text) => say(for_operator(&text)),
         Err(error) => warn(format_args!("synod: cannot write JSON: {error}")),
     }
 }

@@ -7,8 +7,11 @@ use clap::Parser;
 use serde::Serialize;
 use serde_json::Value;
 
+use super::application::for_operator;
 use super::config::ConfigFile;
-use super::output::{Exit, Verdict, fail, fail_by, grouped, is_lost, json, say, table, warn};
+use super::output::{
+    Exit, Verdict, fail, fail_by, grouped, is_lost, json_of_members, say, table, warn,
+};
 use super::rates::{RateMeter, Rates};
 use super::table::{columns, wrap};
 use crate::client::census::MemberList;
@@ -87,7 +90,7 @@ pub(super) fn run(args: &Args) -> Exit {
                 .iter()
                 .map(|found| Row::new(found, checkup.noticed.get(&found.0.party), &names))
                 .collect();
-            json(&Json { cluster: &config.cluster, health: &health, members, rates });
+            json_of_members(&Json { cluster: &config.cluster, health: &health, members, rates });
         } else if status_client.is_refused() && found.iter().all(|(_, it)| *it == Found::Silence) {
             let words = "cannot tell: the members ask for a valid key. Name one with --key-file";
             return Err(fail(words, Verdict::Fails));
@@ -180,7 +183,9 @@ fn text(
         vec![format!("{} is {}", config.cluster, paint(health.verdict.name(), health.verdict))];
     let width = columns().unwrap_or(usize::MAX);
     for Finding { state, words, .. } in &health.findings {
-        for (number, line) in wrap(words, width.saturating_sub(2)).into_iter().enumerate() {
+        for (number, line) in
+            wrap(&for_operator(words), width.saturating_sub(2)).into_iter().enumerate()
+        {
             lines.push(match (state, number) {
                 (State::Healthy, _) => format!("  {line}"),
                 (_, 0) => paint(&format!("! {line}"), *state),
@@ -221,7 +226,7 @@ fn leaders(found: &[Place], names: &Names) -> String {
                 ]);
             }
         }
-        rows.add_row(cells);
+        rows.add_row(cells.iter().map(|cell| for_operator(cell)));
     }
     rows.to_string()
 }
@@ -245,7 +250,7 @@ fn acceptors(found: &[Place], names: &Names) -> String {
                 cells.extend(status.journal.iter().flat_map(on_disk));
             }
         }
-        rows.add_row(cells);
+        rows.add_row(cells.iter().map(|cell| for_operator(cell)));
     }
     rows.to_string()
 }

@@ -15,6 +15,7 @@ use thiserror::Error;
 use super::census::{Census, MemberList};
 use super::net::Net;
 use super::status_client::StatusError;
+use crate::advice::{Remedy, advice};
 use crate::config::{Address, ClusterConfig, MemberConfig, check_name};
 use crate::env::LONGEST;
 use crate::membership::identity::shown;
@@ -390,7 +391,8 @@ impl Change {
         if answer.disk != role.disk {
             if self.verb == Verb::Move {
                 return Err(Refused(format!(
-                    "{name} has a new disk at {address}. If the old one is lost, say: synod member replace {name}"
+                    "{name} has a new disk at {address}. If the old one is lost, {}",
+                    advice(Remedy::ReplaceDisk, format_args!("say: synod member replace {name}"))
                 )));
             }
             (role.disk, role.since) = (answer.disk, number);
@@ -423,8 +425,10 @@ impl Change {
                 Some(format!(" --{} {}", kind.name(), kind.address(&self.member)?))
             });
             let given: String = given.collect();
+            let advice =
+                advice(Remedy::CompleteJoin, format_args!("synod node {name}{join}{given}"));
             return Err(Refused(format!(
-                "{name} does not answer at {address}. Start it there first: synod node {name}{join}{given}"
+                "{name} does not answer at {address}. Start it there first: {advice}"
             )));
         };
         let is_known = membership.role(&role, answer.disk).is_some();
@@ -436,9 +440,9 @@ impl Change {
         let words = if answer.role != role {
             format!("{} answers at {address}, and not {role}", shown(&answer.role))
         } else if !is_known && (answer.disk == DiskId::FOUNDER || answer.reached.is_some()) {
-            format!(
-                "{name} runs with a disk that it has had before. Empty its data directory, and start it with --join"
-            )
+            let advice =
+                advice(Remedy::ReplaceDisk, "empty its data directory, and start it with --join");
+            format!("{name} runs with a disk that it has had before: {advice}")
         } else if let Some(primary) = census.primary().filter(|it| it.machine != answer.machine) {
             format!(
                 "{name} runs the state machine {}, and not {}",
@@ -465,17 +469,22 @@ impl Change {
         let advice = match (census.misplaced(), census.membership.active().find(is_stranded)) {
             (Some(words), _) => format!("Here {words}"),
             (_, Some(role)) if self.verb != Verb::Move => format!(
-                "{} runs, and has not caught up. Start the members that are down, or let the others reach it at {}. \
-                 For another address, edit the file that `synod member list --file` prints, and restart them with it",
+                "{} runs, and has not caught up. Start the members that are down, or let the others reach it at {}. {}",
                 role.name(),
-                role.address
+                role.address,
+                advice(
+                    Remedy::Move,
+                    "For another address, edit the file that `synod member list --file` prints, and restart them with it"
+                )
             ),
-            _ if self.verb == Verb::Move => {
-                "If there is no quorum without this member, change its addresses in the \
-                file that `synod member list --file` prints, and restart all members with it"
-                    .to_owned()
+            _ if self.verb == Verb::Move => advice(
+                Remedy::Move,
+                "If there is no quorum without this member, change its addresses in the file that `synod member list \
+                 --file` prints, and restart all members with it",
+            ),
+            _ => {
+                advice(Remedy::RegainQuorum, "If most disks are lost for good, see `synod recover`")
             }
-            _ => "If most disks are lost for good, see `synod recover`".to_owned(),
         };
         Refused(format!(
             "nobody is primary, and even a forced change needs one: `synod status` tells why. {advice}"

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::status_client::{Checkup, Digests, Endpoint, Found, Place};
+use crate::advice::{Remedy, advice};
 use crate::config::ClusterConfig;
 use crate::membership::Membership;
 use crate::membership::identity::ClusterIdentity;
@@ -267,8 +268,8 @@ impl Survey<'_> {
         let refused = self.refused_members().into_iter().flat_map(|member| {
             let words = format!(
                 "the others refuse {member}: it was last started with an empty disk, or with an older copy of its \
-                 disk. If you have its latest data directory, put it back and start {member}. If not, replace its \
-                 disk: read \"One disk is lost\" in docs/recovery.md"
+                 disk. If you have its latest data directory, put it back and start {member}. If not, {}",
+                advice(Remedy::ReplaceDisk, "replace its disk: read \"One disk is lost\" in docs/recovery.md")
             );
             finding("refused", State::Degraded, words)
         });

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use super::{Address, ClusterConfig, ConfigError, MAX_MEMBERS, MemberConfig};
+use crate::advice::{Remedy, advice};
 use crate::compat::{Founders, Settings};
 use crate::membership::identity::Founder;
 use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
@@ -125,11 +126,17 @@ impl ClusterConfig {
     pub(crate) fn overruled(&self, role: &MemberRole) -> Option<(&Address, String)> {
         let written = self.written(role).filter(|it| self.address(role).as_ref() != Some(it))?;
         let MemberRole { member, address, moved, .. } = role;
+        let advice = advice(
+            Remedy::Move,
+            format_args!(
+                "If the others have a quorum, say `synod member move {member}` with its addresses. If not, write the \
+                 new addresses into the file that `synod member list --file` prints, and restart all members with \
+                 that file"
+            ),
+        );
         let words = format!(
             "the file and the epoch differ: {} runs at {written}, as the file of epoch {} says, but epoch {moved} has \
-             set {address}, and the members look for it there. If the others have a quorum, say `synod member move \
-             {member}` with its addresses. If not, write the new addresses into the file that `synod member list \
-             --file` prints, and restart all members with that file",
+             set {address}, and the members look for it there. {advice}",
             role.name(),
             self.epoch()
         );

@@ -25,6 +25,7 @@ use toml::Spanned;
 
 use self::numeric_host::ipv4;
 pub use self::numeric_host::unclear_number;
+use crate::advice::listen_everywhere;
 pub use crate::compat::Address;
 use crate::compat::{self, Founders, Settings};
 use crate::machine::Machine;
@@ -782,7 +783,8 @@ fn unconnected(member: &MemberConfig, others: &[MemberConfig]) -> Option<String>
                 ),
                 false => format!(
                     "a socket at {socket} ({name}) does not reach {ip} ({to}), which is of the other \
-                     version of IP: write bind = \"::\" into {name}, so that it listens at both"
+                     version of IP: at {name}, {}",
+                    listen_everywhere()
                 ),
             });
         }

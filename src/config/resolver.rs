@@ -11,6 +11,7 @@ use std::{io, thread};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::{Address, ClusterConfig};
+use crate::advice::listen_everywhere;
 use crate::membership::party::Party;
 use crate::net::pump::Received;
 use crate::net::udp::{PATH, Udp, reaches};
@@ -222,8 +223,8 @@ impl Name {
             }
             Ok(None) if !self.failed => {
                 tracing::info!(
-                    "{host} has no address that a socket at {own} reaches: write bind = \"::\" beside the \
-                     member's own address in the file, so that it listens at all"
+                    "{host} has no address that a socket at {own} reaches: {}",
+                    listen_everywhere()
                 );
             }
             Ok(Some(ip)) if self.found.is_some_and(|before| before != *ip) => {

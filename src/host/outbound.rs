@@ -155,6 +155,9 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
                 Parcel::Handshake(handshake) => {
                     (encode_one(addressed, handshake), Socket::Listening)
                 }
+                Parcel::Refusal(role, handshake) => {
+                    (encode_one(self.header(*role, framing, view), handshake), any)
+                }
                 Parcel::Gossip(gossip) => (encode_one(unaddressed, gossip), Socket::Listening),
                 Parcel::Probe(gossip) => (encode_one(unaddressed, gossip), Socket::OfProbe),
                 // A notice (an error reply) goes to senders outside the cluster. Leave the cluster's id out of its

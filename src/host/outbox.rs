@@ -52,6 +52,9 @@ pub enum Parcel {
     StatusRequest(StatusRequest),
     Report(Report),
     Handshake(Handshake),
+    /// A handshake that refuses the journal of this role. It goes to where the role has called from, because a copy of a
+    /// member runs at another address than the member.
+    Refusal(Id, Handshake),
     Gossip(GossipMessage),
     /// A gossip message that tests whether Paxos messages would reach an address. It is sent from the socket that Paxos
     /// messages use.

@@ -61,7 +61,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             }
             Content::Gossip(gossip) => self.on_gossip(datagram, from, &gossip)?,
             Content::Handshake(handshake) => {
-                self.services.on_handshake(&header, &handshake, view, out)?;
+                self.services.on_handshake(datagram.from, &header, &handshake, view, out)?;
             }
             Content::Notice(notice) => self.services.on_notice(&notice),
             Content::Foreign(kind) => self.services.on_foreign_frame(from, kind),

@@ -326,13 +326,14 @@ impl Services {
 
     pub(super) fn on_handshake(
         &mut self,
+        source: SocketAddr,
         header: &Header,
         handshake: &Handshake,
         view: View<'_>,
         out: &mut Outbox,
     ) -> Result<(), Stop> {
         match &mut self.admission {
-            Some(admission) => admission.on_handshake(header, handshake, view, out)?,
+            Some(admission) => admission.on_handshake(source, header, handshake, view, out)?,
             None => out.reject(header.from, handshake),
         }
         Ok(())

@@ -23,7 +23,7 @@ pub enum Stop {
     /// `role` runs from an older copy of its disk: `peer` remembers more journal entries than were found at the start.
     WentBack { role: String, peer: String, remembered: u64, found: u64 },
     /// A change of membership has removed `role`, or has replaced its disk with another one.
-    Unnamed { role: String, epoch: u32 },
+    Removed { role: String, epoch: u32, is_replaced: bool },
 }
 
 impl From<Outdated> for Stop {
@@ -49,7 +49,9 @@ impl From<Stop> for HostError {
             Stop::WentBack { role, peer, remembered, found } => {
                 HostError::WentBack { member: role, peer, remembered, found }
             }
-            Stop::Unnamed { role, epoch } => HostError::unnamed(role, epoch),
+            Stop::Removed { role, epoch, is_replaced } => {
+                HostError::Removed { member: role, epoch, is_replaced }
+            }
         }
     }
 }

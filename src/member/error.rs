@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use thiserror::Error;
 
+use crate::advice::listen_everywhere;
 use crate::config::Address;
 use crate::paxos::{MembersError, Outdated};
 use crate::storage::journal::disk::{JournalError, advice};
@@ -40,8 +41,8 @@ pub enum MemberError {
     Unknown(String),
     /// The member's own host name cannot be resolved.
     #[error(
-        "{address} is where this member is, and cannot be resolved: {source}; mend the name, or say bind = \
-         \"0.0.0.0\" beside it in the file, so that it listens everywhere"
+        "{address} is where this member is, and cannot be resolved: {source}; mend the name, or {advice}",
+        advice = listen_everywhere()
     )]
     Resolve {
         /// The configured address, with the host name that cannot be resolved.
@@ -59,8 +60,8 @@ pub enum MemberError {
     },
     /// The member's own host name resolves to a loopback address, which other machines cannot reach.
     #[error(
-        "{address} is {ip} on this machine, where no other machine reaches it: write bind = \"::\" beside \
-         it in the file, so that it listens everywhere"
+        "{address} is {ip} on this machine, where no other machine reaches it: {advice}",
+        advice = listen_everywhere()
     )]
     Loopback {
         /// The configured address of the member.
@@ -165,12 +166,12 @@ fn snapshot_advice(error: &SnapshotError) -> &'static str {
 }
 
 /// Advice to an operator if the operating system refuses an address.
-fn where_to_listen(source: &io::Error) -> &'static str {
+fn where_to_listen(source: &io::Error) -> String {
     match source.kind() {
-        io::ErrorKind::AddrNotAvailable => {
-            "it is no address of this machine: if others reach it there all the same, write bind = \"::\" \
-             beside it in the file, else mend the address"
-        }
-        _ => "is the member running already?",
+        io::ErrorKind::AddrNotAvailable => format!(
+            "it is no address of this machine: mend it, or if others reach it there all the same, {}",
+            listen_everywhere()
+        ),
+        _ => "is the member running already?".to_owned(),
     }
 }

@@ -8,20 +8,21 @@
 //! chosen without this member's vote.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use serde::Serialize;
 use thiserror::Error;
 
-use super::MemberError;
 use super::stopped::{StoppedMember, Votes};
-use crate::config::ClusterConfig;
+use super::{Member, MemberError};
+use crate::config::{BEGINS, ClusterConfig};
 use crate::env::Environment;
 use crate::membership::identity::ClusterIdentity;
 use crate::paxos::learner::Learner;
 use crate::paxos::{AnyStateMachine, Instance, Record, Retention, Snapshot, Standing, Vote};
-use crate::storage::snapshots::{BEGINNING, Origin, Stored};
+use crate::storage::snapshots::{BEGINNING, Origin, SnapshotFile, Stored};
 
 /// The reason why a member's state cannot be saved.
 #[derive(Debug, Error)]
@@ -101,6 +102,16 @@ impl Rescued {
         partial: bool,
     ) -> Result<Self, RescueError> {
         let stopped = StoppedMember::open(environment, config, base, name, machine)?;
+        Rescued::read_from(&stopped, config, name, machine, partial)
+    }
+
+    fn read_from(
+        stopped: &StoppedMember,
+        config: &ClusterConfig,
+        name: &str,
+        machine: &AnyStateMachine,
+        partial: bool,
+    ) -> Result<Self, RescueError> {
         let panics = stopped.panics()?;
         let machine = &machine.clone().skipping(panics.finals());
         let snapshot = stopped.snapshot(machine)?;
@@ -192,8 +203,45 @@ impl Rescued {
     }
 
     /// Writes the state to a file, with which `synod init --from` founds a new cluster.
-    pub fn save(&self, config: &ClusterConfig, to: &Path) -> std::io::Result<()> {
+    pub fn save(&self, config: &ClusterConfig, to: &Path) -> io::Result<()> {
         self.stored().save_as(to, &self.identity(config))
+    }
+
+    /// Returns the state machine with the saved state.
+    pub fn machine(&self) -> &AnyStateMachine {
+        &self.snapshot.machine
+    }
+
+    /// Returns the first instance that the state lacks.
+    pub fn end(&self) -> Instance {
+        self.snapshot.until
+    }
+
+    /// Lets the cluster of the configuration `new` begin with this state, which is saved in the folder `base`. Its
+    /// instances and revisions go on above all that the old cluster can have had. Returns the new revision, if the state
+    /// machine has revisions of its own.
+    ///
+    /// Call it before [`Member::create`]. Further founders need a copy of that file, and of the configuration.
+    pub fn begin(mut self, new: &mut ClusterConfig, base: &Path) -> io::Result<Option<u64>> {
+        let revision = self.raise_revision().map_err(io::Error::other)?;
+        let path = base.join(BEGINS);
+        self.save(new, &path)?;
+        let file = SnapshotFile::at(&path).map_err(io::Error::other)?;
+        new.begins = Some(file.begins(Environment::system().since_1970()));
+        Ok(revision)
+    }
+
+    /// Raises the revision above all that the old cluster can have had, and returns it. Returns `None` if the state
+    /// machine has no revisions.
+    pub(crate) fn raise_revision(&mut self) -> Result<Option<u64>, String> {
+        if !self.snapshot.machine.has_revision() {
+            return Ok(None);
+        }
+        let mut state = self.stored();
+        let by = state.max_later_revisions(Environment::system().since_1970());
+        let revision = state.bump_revision(by)?;
+        self.snapshot = state.snapshot;
+        Ok(Some(revision))
     }
 
     pub(crate) fn stored(&self) -> Stored {
@@ -206,6 +254,44 @@ impl Rescued {
         let program = config.settings().program;
         let program = program.as_deref().map(String::as_str);
         Origin::of(&cluster, &self.snapshot.machine, program).added_to(&cluster)
+    }
+}
+
+/// The disk of a running [`Member`].
+///
+/// A member that restarts without a quorum cannot tell which of its votes were chosen, so it applies none, and its
+/// [`Reader`](crate::Reader) has only the last snapshot or nothing. The disk has more.
+#[derive(Clone, Debug)]
+pub struct OwnDisk {
+    /// The member's data directory has its path from the current folder.
+    config: ClusterConfig,
+    name: String,
+}
+
+impl OwnDisk {
+    /// Reads the disk as [`Rescued::read`] would after a crash at this moment. It may fail if the member writes meanwhile.
+    pub fn rescue(&self, machine: &AnyStateMachine) -> Result<Rescued, RescueError> {
+        let OwnDisk { config, name } = self;
+        let disk = StoppedMember::look_at(&Environment::system(), config, Path::new(""), name)?;
+        Rescued::read_from(&disk, config, name, machine, false)
+    }
+}
+
+impl Member {
+    /// Lets the program read this member's disk while the cluster has no quorum.
+    pub fn own_disk(&self) -> OwnDisk {
+        let mut config = self.config.clone();
+        for member in config.members.iter_mut().filter(|member| member.name == self.name) {
+            member.data.clone_from(&self.data);
+        }
+        OwnDisk { config, name: self.name.clone() }
+    }
+
+    /// Returns true if the last epoch on the disk of this stopped member has no other member.
+    pub fn is_alone(config: &ClusterConfig, base: &Path, name: &str) -> Result<bool, MemberError> {
+        let disk = StoppedMember::look_at(&Environment::system(), config, base, name)?;
+        let last = disk.last_membership().unwrap_or_else(|| config.listed());
+        Ok(last.needed().all(|role| role.member == name))
     }
 }
 

@@ -19,7 +19,7 @@ use crate::storage::journal::identity::{Label, PANICS};
 use crate::storage::journal::peers::check_machine;
 use crate::storage::snapshots::{LastStateError, SnapshotDir, SnapshotError, SnapshotFile};
 
-/// The data directory of a member, which cannot start while this value lives.
+/// The data directory of a member.
 #[derive(Debug)]
 pub(super) struct StoppedMember {
     cluster: Arc<ClusterIdentity>,
@@ -28,6 +28,7 @@ pub(super) struct StoppedMember {
     /// The file with the state that the cluster has begun with.
     begins: PathBuf,
     environment: Environment,
+    /// The locks that keep the member from starting.
     _folders: Vec<Box<dyn Folder>>,
 }
 
@@ -42,7 +43,29 @@ pub(super) enum Votes {
 }
 
 impl StoppedMember {
-    /// Returns an error if the member is running, or has run another state machine.
+    /// Takes no lock, so the member may be running.
+    pub(super) fn look_at(
+        environment: &Environment,
+        config: &ClusterConfig,
+        base: &Path,
+        name: &str,
+    ) -> Result<Self, MemberError> {
+        let data = base.join(&config.member(name)?.data);
+        if !environment.is_folder(&data) {
+            return Err(MemberError::Folder { path: data, source: io::ErrorKind::NotFound.into() });
+        }
+        Ok(StoppedMember {
+            cluster: Arc::new(config.identity()),
+            name: name.to_owned(),
+            data,
+            begins: base.join(BEGINS),
+            environment: environment.clone(),
+            _folders: Vec::new(),
+        })
+    }
+
+    /// Keeps the member from starting while the result lives. Returns an error if the member is running, or has run
+    /// another state machine.
     pub(super) fn open(
         environment: &Environment,
         config: &ClusterConfig,
@@ -50,10 +73,8 @@ impl StoppedMember {
         name: &str,
         machine: &AnyStateMachine,
     ) -> Result<Self, MemberError> {
-        let (data, cluster) = (base.join(&config.member(name)?.data), Arc::new(config.identity()));
-        if !environment.is_folder(&data) {
-            return Err(MemberError::Folder { path: data, source: io::ErrorKind::NotFound.into() });
-        }
+        let unlocked = StoppedMember::look_at(environment, config, base, name)?;
+        let StoppedMember { data, cluster, .. } = &unlocked;
         let share = |kind: RoleKind| {
             let path = data.join(kind.name());
             let folder = environment.share_folder(&path).map_err(|source| match source.kind() {
@@ -65,15 +86,15 @@ impl StoppedMember {
             Ok(folder)
         };
         let _folders = ROLE_KINDS.into_iter().map(share).collect::<Result<_, MemberError>>()?;
-        let (name, begins) = (name.to_owned(), base.join(BEGINS));
-        Ok(StoppedMember {
-            cluster,
-            name,
-            data,
-            begins,
-            environment: environment.clone(),
-            _folders,
-        })
+        Ok(StoppedMember { _folders, ..unlocked })
+    }
+
+    /// Returns the last membership that either role has saved.
+    pub(super) fn last_membership(&self) -> Option<Membership> {
+        let folders =
+            ROLE_KINDS.map(|kind| self.environment.look_at_folder(&self.data.join(kind.name())));
+        let memberships = folders.iter().filter_map(|folder| epoch::load(&**folder));
+        memberships.max_by_key(Membership::stage)
     }
 
     /// The leader's last snapshot, or else the state that the cluster has begun with.
@@ -134,11 +155,7 @@ impl StoppedMember {
             Err(source) => return Err(MemberError::Journal { path, source }),
         };
         // Whichever role has heard of the removal first has stopped the other one.
-        let memberships =
-            ROLE_KINDS.map(|kind| self.environment.look_at_folder(&self.data.join(kind.name())));
-        let memberships = memberships.iter().filter_map(|folder| epoch::load(&**folder));
-        let last = memberships.max_by_key(Membership::stage);
-        Ok(match last {
+        Ok(match self.last_membership() {
             _ if records.is_empty() => Votes::Lacking("has never taken part".to_owned()),
             Some(last) if last.role(&identity.member, disk).is_none() => Votes::Outdated(records),
             _ => Votes::Kept(records),

@@ -37,7 +37,7 @@ use crate::paxos::{Answer, AnyStateMachine, Ballot, Limits, StateMachine, accept
 use crate::status::{Report, StatusRequest};
 use crate::storage::snapshots::is_snapshot;
 use crate::wire::me::Me;
-use crate::wire::{Framed, encode_one};
+use crate::wire::{Framed, Header, encode_one};
 
 pub(super) const MILLI: Duration = Duration::from_millis(1);
 pub(super) const SECOND: Duration = Duration::from_secs(1);
@@ -320,11 +320,23 @@ impl Script {
 
     /// Sends a message as a client to the leader of a founder, once. No checker waits for an answer.
     pub(super) fn send(&mut self, member: usize, message: &impl Framed) {
+        let client = Me::new(Party::Client, Arc::new(self.config.identity()));
+        let header = client.header(self.members[member].roles[0].party, 0);
+        self.send_as(Holder::Writer, header, member, message);
+    }
+
+    /// Like [`send`](Self::send), with any header. A script has one socket, with the key of its first message.
+    pub(super) fn send_as(
+        &mut self,
+        holder: Holder,
+        header: Header,
+        member: usize,
+        message: &impl Framed,
+    ) {
         let cluster = &mut self.world.cluster;
-        let socket = self.socket.get_or_insert_with(|| cluster.connect(Holder::Writer));
+        let socket = self.socket.get_or_insert_with(|| cluster.connect(holder));
         let leader = &cluster.members[member].roles[0];
-        let client = Me::new(Party::Client, Arc::new(cluster.config.identity()));
-        let frame = encode_one(client.header(leader.party, 0), message).unwrap();
+        let frame = encode_one(header, message).unwrap();
         socket.clock.set(cluster.now());
         socket.endpoint.send_to(leader.place, None, &frame).unwrap();
         cluster.end_client_turn(socket.place, None);

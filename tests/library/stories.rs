@@ -6,6 +6,7 @@ use std::task::Waker;
 use super::script::{MILLI, SECOND, Script, members, scenario};
 use crate::env::buggify::{Buggify, Site};
 use crate::host::handover::MAX_WAIT;
+use crate::host::handshake::Handshake;
 use crate::host::readers::Wanted;
 use crate::machine::kv::KvCommand;
 use crate::membership::party::RoleKind;
@@ -14,6 +15,7 @@ use crate::model::simulation::Options;
 use crate::model::simulation::clients::administrator::Plan;
 use crate::model::simulation::clients::client::Pace;
 use crate::model::simulation::cluster::disk::Disk;
+use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::links::Noise;
 use crate::model::simulation::cluster::machines::{Features, Program};
 use crate::model::simulation::cluster::member::Member;
@@ -22,6 +24,7 @@ use crate::model::simulation::cluster::settings::{Machine, Settings};
 use crate::model::simulation::mutants::ShellFault;
 use crate::paxos::{Instance, Limits};
 use crate::status::{Report, StatusRequest};
+use crate::storage::journal::Journal as _;
 use crate::storage::snapshots::{RETRY_AFTER, Transfer, is_snapshot};
 
 /// The number of the spare machine of [`with_spare`].
@@ -82,6 +85,35 @@ fn a_copy_from_before_the_last_start_is_noticed_by_a_member_that_was_there() {
 
     let (failure, _) = run(Options::default().with_fault(ShellFault::StartUnmarked));
     assert!(failure.unwrap().contains("no vote is left out"));
+}
+
+/// The test plays a copy of n1's acceptor at another address, which greets n2. It is as long as the original, and later
+/// out of date.
+#[test]
+fn a_copy_beside_its_running_original_is_refused_and_stops_nobody() {
+    let mut cluster = Script::new(members(3));
+    cluster.put();
+    cluster.pass(200 * MILLI);
+    let original = &cluster.members[0].roles[1].running.as_ref().unwrap().host;
+    let journal = &original.outbound.journal.journal;
+    let began = journal.entry_count();
+    let header = original.me().header(cluster.members[1].roles[0].party, began);
+    let journal = journal.id();
+    let greeting =
+        Handshake { epoch: 0, journal, incarnation: 7, began, remembers: None, asks: true };
+
+    cluster.send_as(Holder::Administrator, header, 1, &greeting);
+    cluster.pass(2 * SECOND);
+    assert_eq!(cluster.answers::<Handshake>(), []);
+    cluster.put();
+    cluster.pass(2 * SECOND);
+
+    cluster.send_as(Holder::Administrator, header, 1, &greeting);
+    cluster.pass(2 * SECOND);
+    let refusals = cluster.answers::<Handshake>();
+    assert!(refusals[0].remembers.unwrap().entry_count > began, "{refusals:?}");
+    assert!(cluster.all_are_admitted());
+    cluster.finish();
 }
 
 /// Promotes the learner, and starts it from this earlier copy, in which only the acceptor is out of date. If its leader

@@ -6,7 +6,7 @@ use super::house::{code, root, sources};
 
 /// From the bottom to the top. A part imports only parts in earlier rows.
 const LAYERS: &[&[&str]] = &[
-    &["bounded", "codec", "queue_map", "system", "table", "text", "web", "proof"],
+    &["advice", "bounded", "codec", "queue_map", "system", "table", "text", "web", "proof"],
     &["paxos", "read_ahead", "tcp", "model::checker"],
     &["machine", "env"],
     &["membership", "model::paxos"],

@@ -40,7 +40,7 @@ impl From<Stop> for Exit {
             Stop::Machine(words) if words == AILING => Cause::Disk,
             Stop::OldMachine(_) => Cause::OldMachine,
             Stop::OldProtocol { .. } => Cause::OldProtocol,
-            Stop::Lost { .. } | Stop::Unnamed { .. } => Cause::UnknownDisk,
+            Stop::Lost { .. } | Stop::Removed { .. } => Cause::UnknownDisk,
             Stop::Broken(_) | Stop::Machine(_) | Stop::WentBack { .. } => Cause::Other,
         };
         Exit { cause, words: HostError::from(stop).to_string() }

@@ -51,6 +51,14 @@
 //! original's leader. Siblings are therefore admitted together or not at all, so that the original disk stays valid
 //! after a refused start.
 //!
+//! # A copy beside its original
+//!
+//! **Architecture invariant: an incarnation that was never admitted does not disturb one that is.**
+//!
+//! Only an admitted incarnation adds entries. So a peer remembers a count only from the incarnation that has added
+//! them, the journal's **writer**. If it took the count from a copy, the running original would seem to lack those
+//! entries. The peer believes the writer even while it refuses a copy, and sends the refusal to where the copy runs.
+//!
 //! # Changes of membership
 //!
 //! - A role ignores a handshake unless the sender is in the same epoch.
@@ -80,6 +88,7 @@
 mod rule;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -89,6 +98,7 @@ use super::handshake::Handshake;
 use super::outbox::{Outbox, Parcel};
 use super::stop::Stop;
 use super::view::View;
+use crate::advice::{Remedy, advice};
 use crate::env::rate_limit::RateLimit;
 use crate::membership::party::Party;
 use crate::membership::{MemberRole, Membership, Stage};
@@ -107,6 +117,7 @@ const RUNNING_INTERVAL: Duration = Duration::from_secs(1);
 const SIBLING_INTERVAL: Duration = Duration::from_millis(5);
 /// How often a starting role logs what it is waiting for, until it is admitted to the protocol.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+const FIRST_LOG_DELAY: Duration = Duration::from_secs(1);
 
 /// The warning that is logged if the entry counts of the peers' journals cannot be written to disk.
 const SAVE_FAILED: &str = "cannot save how old the others' journals are";
@@ -234,6 +245,8 @@ enum Decision {
 #[derive(Debug, PartialEq, Eq)]
 enum Answer {
     Handshake(Handshake),
+    /// The handshake tells the sender that its journal is lost or out of date.
+    Refusal(Handshake),
     Nothing,
     /// The handshake is dropped and counted, because its sender or its receiver is not in the membership.
     Rejected,
@@ -285,7 +298,7 @@ impl Admission {
             is_admitted: Arc::default(),
             has_config_conflict: false,
             next_handshakes: now,
-            next_log: now + LOG_INTERVAL / 10,
+            next_log: now + FIRST_LOG_DELAY,
             warnings: RateLimit::default(),
         }
     }
@@ -363,6 +376,8 @@ impl Admission {
             self.rule = Rule::new(false, me, membership.clone(), &self.rule.excluded);
         }
         self.epoch = membership.epoch.number;
+        // A role that has just been named has not been able to ask anybody yet.
+        self.next_log = self.next_log.max(now + FIRST_LOG_DELAY);
         self.next_handshakes = now;
     }
 
@@ -482,7 +497,9 @@ impl Admission {
             return vec!["an operator, as other members have another file".to_owned()];
         }
         if self.rule.is_first_start && self.epoch > 0 && !self.awaited_parties().is_empty() {
-            return vec!["an operator, as the members have changed: empty its data directory, and start it with --join".to_owned()];
+            let advice =
+                advice(Remedy::ReplaceDisk, "empty its data directory, and start it with --join");
+            return vec![format!("an operator, as the members have changed: {advice}")];
         }
         if let Some(words) = self.describe_machine_conflict() {
             return vec![format!("an operator, as {words}")];
@@ -582,11 +599,16 @@ impl Admission {
             );
         }
         let why = self.rule.describe();
+        let advice = advice(
+            if self.rule.is_first_start { Remedy::CompleteFounding } else { Remedy::RegainQuorum },
+            format_args!(
+                "Those that are up may be slow, or may not reach {member}: if it has moved, restart them with the file \
+                 that has its new address, which after a change of members must come from `synod member list --file`. \
+                 A member that will never answer can be named in `without`; read docs/recovery.md first"
+            ),
+        );
         format!(
-            "{member} does not take part yet: {why}. No answer from {}. Start those that are down. Those that are up \
-             may be slow, or may not reach {member}: if it has moved, restart them with the file that has its new \
-             address, which after a change of members must come from `synod member list --file`. A member that \
-             will never answer can be named in `without`; read docs/recovery.md first",
+            "{member} does not take part yet: {why}. No answer from {}. Start those that are down. {advice}",
             self.waits_for().join(", ")
         )
     }
@@ -644,9 +666,7 @@ impl Admission {
         }
         let interval = if self.is_admitted() { RUNNING_INTERVAL } else { WAITING_INTERVAL };
         self.next_handshakes = now + interval;
-        self.peers_to_ask()
-            .map(|(party, other)| (*party, self.handshake(&other.name, true)))
-            .collect()
+        self.peers_to_ask().map(|(party, _)| (*party, self.handshake(*party, true))).collect()
     }
 
     pub(super) fn is_confirmed_by_all(&self) -> bool {
@@ -662,15 +682,31 @@ impl Admission {
 
     /// Builds the message that describes this role's journal to the peer `to`, and says what this role remembers of the
     /// peer's journal. If `asks` is true, the peer must answer.
-    fn handshake(&self, to: &str, asks: bool) -> Handshake {
+    fn handshake(&self, to: Party, asks: bool) -> Handshake {
         let OpenedJournal { journal, incarnation, began } = self.own;
         Handshake {
             epoch: self.epoch,
             journal,
             incarnation,
             began,
-            remembers: self.peers.of(to),
+            remembers: self.remembered(to),
             asks,
+        }
+    }
+
+    /// Returns what this role tells `peer` about the peer's journal. An incarnation whose journal is intact gets its own
+    /// id back, which confirms it. That id comes without a count until the incarnation has written, because the writer
+    /// may still run, and get this handshake too.
+    fn remembered(&self, peer: Party) -> Option<Remembered> {
+        let other = self.others.get(&peer)?;
+        let known = self.peers.of(&other.name)?;
+        match other.journal {
+            PeerJournal::Intact { incarnation, began }
+                if incarnation != known.incarnation && began >= known.entry_count =>
+            {
+                Some(Remembered { incarnation, entry_count: 0, ..known })
+            }
+            _ => Some(known),
         }
     }
 
@@ -678,6 +714,7 @@ impl Admission {
     /// if this role must stop.
     pub(super) fn on_handshake(
         &mut self,
+        source: SocketAddr,
         header: &Header,
         handshake: &Handshake,
         view: View<'_>,
@@ -691,8 +728,9 @@ impl Admission {
         };
         match (answer, from.id()) {
             (Answer::Handshake(answer), Some(to)) => out.send(to, Parcel::Handshake(answer)),
+            (Answer::Refusal(answer), Some(to)) => out.answer(source, Parcel::Refusal(to, answer)),
             (Answer::Nothing, _) => {}
-            (Answer::Handshake(_), None) | (Answer::Rejected, _) => out.reject(from, handshake),
+            (Answer::Rejected, _) | (_, None) => out.reject(from, handshake),
         }
         Ok(())
     }
@@ -722,12 +760,16 @@ impl Admission {
         }
 
         let Handshake { journal, incarnation, began, .. } = *handshake;
-        let reported = Remembered { journal, incarnation, entry_count };
+        let has_written = entry_count > began;
+        let written = if has_written { entry_count } else { 0 };
+        let reported = Remembered { journal, incarnation, entry_count: written };
         let known = self.peers.remember(&peer, reported).map_err(Stop::Journal)?;
         let is_intact = known.journal == journal
             && (known.incarnation == incarnation || began >= known.entry_count);
         if is_intact {
-            self.peers.note(&peer, (incarnation, began), entry_count, now);
+            if has_written {
+                self.peers.note(&peer, (incarnation, began), entry_count, now);
+            }
             other.journal = PeerJournal::Intact { incarnation, began };
         } else {
             if self.warnings.allows(now) {
@@ -752,8 +794,10 @@ impl Admission {
         let needs_confirmation = !other.has_confirmed;
 
         // If the peer's journal is lost or out of date, answer even unasked, so that the peer finds out and stops.
-        if handshake.asks || !is_intact {
-            Ok(Answer::Handshake(self.handshake(&peer, needs_confirmation)))
+        if !is_intact {
+            Ok(Answer::Refusal(self.handshake(from, needs_confirmation)))
+        } else if handshake.asks {
+            Ok(Answer::Handshake(self.handshake(from, needs_confirmation)))
         } else {
             Ok(Answer::Nothing)
         }
@@ -764,25 +808,34 @@ impl Admission {
     pub(super) fn trusts(&mut self, header: &Header, view: View<'_>) -> bool {
         self.refresh_membership(view);
         self.record_entry_count(header.from, header.incarnation, header.entry_count, view.now);
-        self.is_trusted(header.from)
+        self.is_trusted(header.from, header.incarnation)
     }
 
-    /// Returns false if `peer` is known to have lost its journal, or to run from an older copy of it.
-    fn is_trusted(&self, peer: Party) -> bool {
-        self.others.get(&peer).is_none_or(|other| other.journal != PeerJournal::Refused)
+    /// Returns false if `peer` is known to have lost its journal, or to run from an older copy of it. The journal's
+    /// writer has neither fault, whatever another incarnation has said under its name.
+    fn is_trusted(&self, peer: Party, tag: u32) -> bool {
+        let Some(other) = self.others.get(&peer) else { return true };
+        other.journal != PeerJournal::Refused || writer(&self.peers, other, tag).is_some()
     }
 
     /// Records how many entries a peer's journal has, as reported in the header of a datagram. The count is ignored
-    /// unless the peer's journal has been found intact since the peer's last restart.
+    /// unless it comes from an incarnation whose journal has been found intact.
     fn record_entry_count(&mut self, from: Party, tag: u32, entry_count: u64, now: Instant) {
         let Some(other) = self.others.get_mut(&from) else { return };
-        let PeerJournal::Intact { incarnation, began } = other.journal else { return };
-        if tag_of(incarnation) == tag {
-            self.peers.note(&other.name, (incarnation, began), entry_count, now);
-        } else {
-            // The peer has restarted since its journal was checked. Ask it for a new handshake, which repeats the
-            // check.
-            other.has_confirmed = false;
+        match other.journal {
+            PeerJournal::Intact { incarnation, began } if tag_of(incarnation) == tag => {
+                if entry_count > began {
+                    self.peers.note(&other.name, (incarnation, began), entry_count, now);
+                }
+            }
+            PeerJournal::Unknown => {}
+            // The last handshake was of another incarnation. Ask for a new one, which repeats the check.
+            PeerJournal::Intact { .. } | PeerJournal::Refused => {
+                other.has_confirmed = false;
+                if let Some(incarnation) = writer(&self.peers, other, tag) {
+                    self.peers.note(&other.name, (incarnation, 0), entry_count, now);
+                }
+            }
         }
     }
 
@@ -817,6 +870,12 @@ impl Admission {
             other.has_confirmed = false;
         }
     }
+}
+
+/// Returns the incarnation that has last written to the peer's journal, if it has this tag.
+fn writer(peers: &Peers, peer: &Other, tag: u32) -> Option<u128> {
+    let incarnation = peers.of(&peer.name)?.incarnation;
+    (tag_of(incarnation) == tag).then_some(incarnation)
 }
 
 /// Shortens the random id of a role's run to the 32 bits that fit into a datagram's header. These are enough to tell

@@ -203,7 +203,9 @@ impl Role {
         match input {
             Input::Heard(from, Datagram(entry_count, handshake)) => {
                 match running.admission.receive(*from, *entry_count, handshake, *NOW) {
-                    Ok(Answer::Handshake(answer)) => sent.push((*from, answer)),
+                    Ok(Answer::Handshake(answer) | Answer::Refusal(answer)) => {
+                        sent.push((*from, answer))
+                    }
                     Ok(_) => {}
                     Err(_) => running.is_refused = true,
                 }
@@ -475,14 +477,14 @@ fn only_sound_disks_take_part_while_a_member_is_replaced() {
             universe(Change::Replace, false),
             &[Sign::WrongDiskIsRefused, Sign::RestartedInNextEpoch, Sign::Joined]
         ),
-        "2676088"
+        "2680612"
     );
 }
 
 #[test]
 fn only_sound_disks_take_part_while_the_other_founders_leave() {
     let examples = [Sign::WrongDiskIsRefused, Sign::RestartedInNextEpoch, Sign::Joined];
-    assert_eq!(check(universe(Change::Exchange, false), &examples), "403064");
+    assert_eq!(check(universe(Change::Exchange, false), &examples), "404056");
 }
 
 #[test]

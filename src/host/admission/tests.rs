@@ -124,12 +124,17 @@ fn meet(from: Party, up: &mut Roles) -> Result<(), Stop> {
         let entry_count = up[&from].entry_count;
         let Some(hearer) = up.get_mut(&to) else { continue };
         match hearer.admission.receive(from, entry_count, &handshake, now)? {
-            Answer::Handshake(answer) => said.push((to, from, answer)),
+            Answer::Handshake(answer) | Answer::Refusal(answer) => said.push((to, from, answer)),
             Answer::Nothing => {}
             Answer::Rejected => panic!("{handshake:?} was rejected"),
         }
     }
     Ok(())
+}
+
+/// Returns true if `hearer` takes the messages of the running incarnation of `role`.
+fn is_believed(up: &Roles, role: Party, hearer: Party) -> bool {
+    up[&hearer].admission.is_trusted(role, up[&role].admission.incarnation())
 }
 
 fn is_admitted(up: &mut Roles, role: Party) -> bool {
@@ -337,11 +342,7 @@ fn a_role_remembered_with_another_journal_stops() {
         let wanted = "n1/acceptor has run before with another journal (n2/leader remembers it)";
         assert!(error.starts_with(wanted), "{error}");
         let told = first == acceptor(1);
-        assert_eq!(
-            up[&leader(2)].admission.is_trusted(acceptor(1)),
-            !told,
-            "what it says counts not"
-        );
+        assert_eq!(is_believed(&up, acceptor(1), leader(2)), !told, "what it says counts not");
     }
 }
 
@@ -399,13 +400,50 @@ fn a_journal_that_has_grown_is_sound() {
         up.get_mut(&leader(2)).unwrap().admission.peers.save_now().unwrap();
         up.extend([two()]);
         meet(leader(2), &mut up).unwrap();
-        assert!(up[&leader(2)].admission.is_trusted(acceptor(1)));
+        assert!(is_believed(&up, acceptor(1), leader(2)));
     }
     up.extend([one(200)]);
     meet(acceptor(1), &mut up).unwrap();
-    assert!(up[&leader(2)].admission.is_trusted(acceptor(1)));
+    assert!(is_believed(&up, acceptor(1), leader(2)));
     up.extend([one(199)]);
     assert!(meet(acceptor(1), &mut up).is_err());
+}
+
+/// A copy of n1's acceptor greets n2, while the original runs with 100 entries. n2 knows that count, knows a lower one,
+/// or has never heard of n1. The original gets each handshake that n2 sends to n1's address.
+#[test]
+fn a_copy_that_was_never_admitted_does_not_disturb_its_original() {
+    for (known, copied) in [(Some(100), 100), (Some(100), 99), (Some(50), 100), (None, 100)] {
+        let disks = Disks::new(&format!("beside-{known:?}-{copied}"), 3);
+        let mut original = disks.start(acceptor(1), N1_ACCEPTOR_JOURNAL, 10, &[]);
+        let mut up = Roles::from([(leader(2), disks.start(leader(2), 2, 0, &[]))]);
+        if let Some(known) = known {
+            up.insert(acceptor(1), Up { entry_count: known, ..original });
+            meet(acceptor(1), &mut up).unwrap();
+            original = up.remove(&acceptor(1)).unwrap();
+        }
+        up.insert(acceptor(1), Up { entry_count: 100, ..original });
+
+        let copy = disks.start(acceptor(1), N1_ACCEPTOR_JOURNAL, copied, &[]).admission;
+        let greeting = copy.handshake(leader(2), true);
+        let peer = &mut up.get_mut(&leader(2)).unwrap().admission;
+        let answer = peer.receive(acceptor(1), copied, &greeting, later()).unwrap();
+        assert_eq!(matches!(answer, Answer::Refusal(_)), copied < 100);
+        let request = peer.handshake(acceptor(1), true);
+        assert!(is_believed(&up, acceptor(1), leader(2)), "{known:?} {copied}");
+        let original = &mut up.get_mut(&acceptor(1)).unwrap().admission;
+        original.receive(leader(2), 0, &request, later()).unwrap();
+
+        // Once the original has written again, the copy is an older one.
+        up.get_mut(&acceptor(1)).unwrap().entry_count = 101;
+        let greeting = up[&acceptor(1)].admission.handshake(leader(2), true);
+        let peer = &mut up.get_mut(&leader(2)).unwrap().admission;
+        peer.receive(acceptor(1), 101, &greeting, later()).unwrap();
+        let answer = peer.receive(acceptor(1), copied, &copy.handshake(leader(2), true), later());
+        let Ok(Answer::Refusal(refusal)) = answer else { panic!("{answer:?}") };
+        let mut copy = copy;
+        assert_matches!(copy.receive(leader(2), 0, &refusal, later()), Err(Stop::WentBack { .. }));
+    }
 }
 
 #[test]
@@ -561,7 +599,9 @@ fn any_handshake_is_handled() {
             && (handshake.incarnation == before.incarnation
                 || handshake.began >= before.entry_count);
         if may && !refused {
-            prop_assert_eq!(me.is_trusted(acceptor(1)), sound);
+            let is_writer = handshake.incarnation == after.incarnation;
+            let is_trusted = me.is_trusted(acceptor(1), tag_of(handshake.incarnation));
+            prop_assert_eq!(is_trusted, sound || is_writer);
         }
         Ok(())
     };
@@ -600,7 +640,7 @@ fn ages_are_noted_only_for_the_remembered_journal() {
     assert_eq!(known(&up), 500, "that life has not greeted");
     assert!(!up[&leader(2)].admission.others[&acceptor(1)].has_confirmed, "it is asked again");
     meet(acceptor(1), &mut up).unwrap();
-    assert!(up[&leader(2)].admission.is_trusted(acceptor(1)), "it is no older copy");
+    assert!(is_believed(&up, acceptor(1), leader(2)), "it is no older copy");
     note(&mut up, incarnation, 520);
     assert_eq!(known(&up), 520);
 }

@@ -41,6 +41,7 @@ use self::trials::Trials;
 use super::outbox::{Input, Outbox, Parcel};
 use super::stop::Stop;
 use super::view::View;
+use crate::advice::{Remedy, advice};
 use crate::env::folder::Folder;
 use crate::env::rate_limit::RateLimit;
 use crate::membership::names::Names;
@@ -214,7 +215,8 @@ impl Gossip {
                 // Save the membership that lacks this role, so that its next start fails even if no peer answers.
                 let _ = epoch::save(membership, &mut *self.folder);
             }
-            return Err(Stop::Unnamed { role: name, epoch: membership.epoch.number });
+            let is_replaced = membership.active().any(|role| role.name() == name);
+            return Err(Stop::Removed { role: name, epoch: membership.epoch.number, is_replaced });
         }
         Ok(own_role)
     }
@@ -404,13 +406,19 @@ impl Gossip {
     /// an answer from the cluster, or the command that adds the role.
     pub(super) fn invitation(&self, view: View<'_>) -> String {
         if self.membership_versions.is_empty() {
-            return "an answer from any member: see whether they are up at the addresses in the file. A cluster that has \
-                    never run is started with --new, on empty data directories".to_owned();
+            let advice = advice(
+                Remedy::CompleteJoin,
+                "see whether they are up at the addresses in the file. A cluster that has never run is started with \
+                 --new, on empty data directories",
+            );
+            return format!("an answer from any member: {advice}");
         }
         let name = view.me.name();
         let member = name.split('/').next().unwrap_or_default();
         let verb = if view.membership().members().contains(&member) { "replace" } else { "add" };
-        format!("`synod member {verb} {member}`")
+        let command =
+            advice(Remedy::CompleteJoin, format_args!("say `synod member {verb} {member}`"));
+        format!("the cluster to {verb} it: {command}")
     }
 }
 

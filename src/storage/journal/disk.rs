@@ -25,6 +25,7 @@ use super::segment::{
     self, Damage, EntryError, Payload, Position, SEAL, SMALLEST_SEGMENT, STANDING, Scanned, Why,
 };
 use super::{Journal, JournalStats};
+use crate::advice::{self, Remedy};
 use crate::codec::DecodeError;
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::{Filling, Folder, LONGEST_WAIT, Made, Maker, Medium, SPARE};
@@ -731,9 +732,13 @@ pub enum JournalError {
     },
     /// The folder contains no journal. A folder also contains no journal if the disk was lost.
     #[error(
-        "there is no journal here. If this member has never run, call `Member::create` once, which makes \
-         one. If it has run, its disk is lost, and so is what it promised: call `Member::join`, \
-         and say `synod member replace`. See docs/recovery.md"
+        "there is no journal here. {}",
+        advice::advice(
+            Remedy::Rejoin,
+            "If this member has never run, call `Member::create` once, which makes one. If it has run, its disk is \
+             lost, and so is what it promised: call `Member::join`, and say `synod member replace`. See \
+             docs/recovery.md"
+        )
     )]
     Missing,
     /// The creation of a journal was interrupted.
@@ -804,8 +809,11 @@ pub enum JournalError {
     /// The contents of a file have changed since they were written.
     #[error(
         "{file} is damaged at byte {at}: {why}. What this member promised is not known any more, so \
-         it must not vote again: give it a new disk with `synod member replace`. An older copy of its \
-         files does not help, and must not be used. See docs/recovery.md"
+         it must not vote again. An older copy of its files does not help, and must not be used. {advice}",
+        advice = advice::advice(
+            Remedy::Rejoin,
+            "Give it a new disk with `synod member replace`. See docs/recovery.md"
+        )
     )]
     Damaged {
         /// The name of the damaged file.

@@ -107,7 +107,8 @@ pub struct Peers {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Remembered {
     pub journal: JournalId,
-    /// The last known incarnation of the journal's role; 0 if the file was written by version 1.
+    /// The last incarnation that is known to have written to the journal, or else the first one that was heard; 0 if the
+    /// file was written by version 1.
     pub incarnation: u128,
     /// The highest known entry count of the journal, in any incarnation.
     pub entry_count: u64,

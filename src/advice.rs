@@ -1,0 +1,42 @@
+//! Lets a message advise what the running program can do. A program that starts its members in a way of its own has
+//! other commands than `synod node` and `synod member`.
+
+use std::fmt::Display;
+use std::sync::OnceLock;
+
+/// What a message advises an operator to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Remedy {
+    /// Bring this member back with a new disk. It is about to end, so the words for this may take seconds to find.
+    Rejoin,
+    /// Give a new disk to the member that the message names.
+    ReplaceDisk,
+    /// Start a member that is being added, or let the cluster add one that has started.
+    CompleteJoin,
+    /// Get a new cluster going, whose founders wait for each other.
+    CompleteFounding,
+    /// Go on although too few members answer.
+    RegainQuorum,
+    /// Tell the members of a new address.
+    Move,
+    /// Listen at all addresses of the machine.
+    ListenEverywhere,
+}
+
+pub(crate) type Adviser = dyn Fn(Remedy) -> String + Send + Sync;
+
+pub(crate) static ADVISER: OnceLock<Box<Adviser>> = OnceLock::new();
+
+/// Returns the program's own words for a remedy, or else those for synod's commands.
+pub(crate) fn advice(remedy: Remedy, usual: impl Display) -> String {
+    ADVISER.get().map_or_else(|| usual.to_string(), |adviser| adviser(remedy))
+}
+
+/// Advises a member to listen at all addresses, as a part of a sentence.
+pub(crate) fn listen_everywhere() -> String {
+    advice(
+        Remedy::ListenEverywhere,
+        "write bind = \"::\" beside the member's address in the file, so that it listens everywhere",
+    )
+}
