@@ -118,9 +118,8 @@ struct Overlap {
 
 #[derive(Debug, Parser)]
 struct Encryption {
-    /// Refuse all traffic with the new keys that is not encrypted. Their holders and all members need synod 0.1.4.
-    /// The successor of an encrypted key is always encrypted.
-    #[arg(long)]
+    /// New keys are always encrypted keys.
+    #[arg(long, hide = true)]
     encrypted: bool,
 }
 
@@ -135,7 +134,6 @@ pub(super) fn run(Args { action }: &Args) -> Exit {
     let path = file.read().map_err(fail_by(Verdict::BadUse))?.find_key_file(file.folder());
     let (mut keys, now) =
         (read(&path, action).map_err(fail_by(Verdict::BadUse))?, SystemTime::now());
-    let earlier = keys.clone();
     let drawn = match action {
         List { json, .. } => return Ok(list(&keys, *json, now)),
         Export { name, to, .. } => return export(keys, name, to),
@@ -160,11 +158,6 @@ pub(super) fn run(Args { action }: &Args) -> Exit {
         Rotate { name, overlap, .. } => keys.rotate(name.as_deref(), now, overlap.overlap),
     };
     drawn.map_err(fail_by(Verdict::NotDone))?;
-    if let Init { encryption, .. } | Add { encryption, .. } | Rotate { encryption, .. } = action
-        && encryption.encrypted
-    {
-        keys.encrypt_new_keys(&earlier);
-    }
     if !keys.at(now).valid.iter().any(|key| key.access == Access::Member) {
         return Err(fail(
             "the file would have no valid key for members; nothing was changed",

@@ -21,8 +21,10 @@ use crate::config::{
 };
 use crate::env::Environment;
 use crate::member::Member;
+use crate::paxos::AnyStateMachine;
 use crate::storage::journal::segment::SEGMENT;
 use crate::storage::snapshots::SnapshotFile;
+use crate::system::files::sync_folder;
 
 /// Create a new cluster.
 ///
@@ -42,11 +44,16 @@ pub(super) struct Args {
     /// not change. The new cluster gets a new id, and numbers its log above that of the old one.
     #[arg(long = "from", value_name = "FILE")]
     state: Option<PathBuf>,
-    /// Raise the revision of the saved state by this much, if the state machine has revisions of its own. Take more than
-    /// the old cluster can have had after the backup, such as 1000000000. All earlier revisions count as compacted.
+    /// Raise the revision of the saved state by exactly this much, if the state machine has revisions of its own. All
+    /// earlier revisions then count as compacted. By default, a backup of synod goes on above all revisions that the old
+    /// cluster can have had, and that of another program keeps its revision.
     #[arg(long, value_name = "N", requires = "state")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=MAX_BUMP))]
     bump_revision: Option<u64>,
+    /// Keep the revision and the history of the saved state. Clients that have seen a later revision of the old cluster
+    /// may then miss changes, and a lock may get a lower revision than its last holder had.
+    #[arg(long, requires = "state", conflicts_with = "bump_revision")]
+    keep_revision: bool,
 }
 
 /// Many clients keep numbers in a double, which is exact up to here.
@@ -73,8 +80,8 @@ pub(super) struct Layout {
     /// Create no keys. Whoever can listen to the network can then write to the cluster.
     #[arg(long)]
     no_keys: bool,
-    /// Refuse requests that are not encrypted. Clients before synod 0.1.4 cannot use such a cluster.
-    #[arg(long, conflicts_with = "no_keys")]
+    /// New keys are always encrypted keys.
+    #[arg(long, conflicts_with = "no_keys", hide = true)]
     encrypted: bool,
     #[arg(skip)]
     has_tolerant_timing: bool,
@@ -84,12 +91,6 @@ impl Layout {
     /// Returns the same layout, with the timing for real machines even if all members are on this one.
     pub(super) fn with_tolerant_timing(&self) -> Self {
         Layout { has_tolerant_timing: true, ..self.clone() }
-    }
-
-    /// Returns the same layout, with encrypted keys if those of an earlier cluster are.
-    pub(super) fn with_encryption_of(self, earlier: &ClusterConfig) -> Self {
-        let was_encrypted = earlier.client_keys().is_ok_and(|keys| keys.read().must_encrypt());
-        Layout { encrypted: self.encrypted || was_encrypted, ..self }
     }
 }
 
@@ -103,12 +104,13 @@ pub(super) fn run(args: &Args, application: &Application) -> Exit {
     let backup = open(file)?;
     let restore = Restore { path, backup: &backup, application };
     restore.check()?;
-    let Some(by) = args.bump_revision else {
-        let verdict = found(&args.layout, Some((file, &backup)), application)?;
-        restore.warn_of_old_revisions();
-        return Ok(verdict);
-    };
-    let (file, revision) = restore.bumped(by)?;
+    let has_revision = application.own_machine().is_some_and(AnyStateMachine::has_revision);
+    // The backup of another program is the way in from it, and its clients go on where they were.
+    let is_raised_by_default = has_revision && converted.is_none() && !args.keep_revision;
+    if args.bump_revision.is_none() && !is_raised_by_default {
+        return found(&args.layout, Some((file, &backup)), application);
+    }
+    let (file, revision) = restore.bumped(args.bump_revision)?;
     let verdict = found(&args.layout, Some((file.path(), &open(file.path())?)), application)?;
     explain_revision(revision);
     Ok(verdict)
@@ -236,15 +238,15 @@ fn fill(
     let (file, begins) = (folder.join("cluster.toml"), folder.join(BEGINS));
     let (keys, mut text) = (folder.join(KEY_FILE), text.to_owned());
     if !layout.no_keys {
-        let mut new = KeyFile::draw(None).map_err(|error| cannot(&keys, error))?;
-        if layout.encrypted {
-            new.encrypt_new_keys(&KeyFile::default());
-        }
+        let new = KeyFile::draw(None).map_err(|error| cannot(&keys, error))?;
         let written = new.write(&keys).and_then(|()| keys.canonicalize());
         text = with_key_file(&text, &written.map_err(|error| cannot(&keys, error))?);
     }
-    let written = create_private(&file).and_then(|mut file| file.write_all(text.as_bytes()));
-    written.map_err(|error| cannot(&file, error))?;
+    let write = |mut file: File| {
+        file.write_all(text.as_bytes())?;
+        file.sync_all()
+    };
+    create_private(&file).and_then(write).map_err(|error| cannot(&file, error))?;
     if let Some(state) = state {
         let copy = |mut to: File| {
             io::copy(&mut File::open(state)?, &mut to)?;
@@ -252,6 +254,8 @@ fn fill(
         };
         create_private(&begins).and_then(copy).map_err(|error| cannot(&begins, error))?;
     }
+    sync_folder(folder).map_err(|error| cannot(folder, error))?;
+    sync_folder(Path::new(".")).map_err(|error| cannot(folder, error))?;
     let mut names = here.iter().map(|member| &member.name);
     names
         .try_for_each(|name| Member::create(config, folder, name))

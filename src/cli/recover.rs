@@ -13,7 +13,6 @@ use super::restore::{StateFile, explain_revision};
 use super::snapshot::open;
 use crate::client::census::{MemberList, RoleState};
 use crate::config::{ClusterConfig, MemberConfig};
-use crate::env::Environment;
 use crate::env::folder::Directory;
 use crate::member::rescue::{RescueError, Rescued};
 use crate::membership::party::ROLE_KINDS;
@@ -50,16 +49,11 @@ pub(super) fn run(args: &Args, application: &Application) -> Exit {
     let refuse = |words: String| fail(format_args!("{words}. Nothing was made"), Verdict::NotDone);
     has_no_quorum(&config, &member).map_err(refuse)?;
     let (only, machine) = (config.with_only(member), application.machine(&config));
-    let rescued = Rescued::read(&only, args.file.folder(), &name, &machine, args.partial)
+    let mut rescued = Rescued::read(&only, args.file.folder(), &name, &machine, args.partial)
         .map_err(|error| refuse(with_advice(&error)))?;
-    let mut state = rescued.stored();
-    let mut revision = None;
-    if machine.has_revision() {
-        let by = state.max_later_revisions(Environment::system().since_1970());
-        revision = Some(state.bump_revision(by).map_err(refuse)?);
-    }
-    let file = StateFile::write(&state, &rescued.identity(&config))?;
-    let layout = args.layout.with_tolerant_timing().with_encryption_of(&config);
+    let revision = rescued.raise_revision().map_err(refuse)?;
+    let file = StateFile::write(&rescued.stored(), &rescued.identity(&config))?;
+    let layout = args.layout.with_tolerant_timing();
     let verdict = found(&layout, Some((file.path(), &open(file.path())?)), application)?;
     if let Some(revision) = revision {
         explain_revision(revision);

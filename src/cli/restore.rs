@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::Application;
 use super::output::{Verdict, fail, grouped, say, warn};
+use crate::env::Environment;
 use crate::machine::Machine;
 use crate::membership::identity::ClusterIdentity;
 use crate::paxos::AnyStateMachine;
@@ -113,8 +114,9 @@ impl Restore<'_> {
         })
     }
 
-    /// Writes the state with a revision that is higher by this much, and returns that revision too.
-    pub(super) fn bumped(&self, by: u64) -> Result<(StateFile, u64), Verdict> {
+    /// Writes the state with a revision that is higher by this much, or else above all that the old cluster can have
+    /// had. Returns that revision too.
+    pub(super) fn bumped(&self, by: Option<u64>) -> Result<(StateFile, u64), Verdict> {
         let Some(machine) = self.application.own_machine().filter(|it| it.has_revision()) else {
             let name = self.application.name;
             let is_built_in = [Machine::Kv, Machine::Ledger]
@@ -131,19 +133,11 @@ impl Restore<'_> {
             )));
         };
         let mut state = self.load(machine)?;
+        let by =
+            by.unwrap_or_else(|| state.max_later_revisions(Environment::system().since_1970()));
         let revision = state.bump_revision(by).map_err(|why| self.refuse(why))?;
         let cluster = self.backup.origin().added_to(self.backup.cluster());
         Ok((StateFile::write(&state, &cluster)?, revision))
-    }
-
-    pub(super) fn warn_of_old_revisions(&self) {
-        if self.application.own_machine().is_some_and(AnyStateMachine::has_revision) {
-            warn(
-                "\nThe revision goes back to that of the backup. Clients that have seen a later one may miss changes, and a \
-                 lock may get a lower revision than its last holder had. If clients of the old cluster go on, found the \
-                 cluster anew, with --bump-revision 1000000000.",
-            );
-        }
     }
 }
 

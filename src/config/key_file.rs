@@ -49,7 +49,7 @@ impl KeyEntry {
         }
         Ok(KeyEntry {
             name: name.to_owned(),
-            key: Key::new(secret, access),
+            key: Key { is_encrypted: true, ..Key::new(secret, access) },
             from,
             until: None,
             quota: None,
@@ -135,7 +135,6 @@ impl KeyFile {
                 KeyEntry {
                     until: old.until.filter(|_| name.is_none()),
                     quota: old.quota.clone(),
-                    key: Key { is_encrypted: old.key.is_encrypted, ..new.key },
                     ..new
                 },
             );
@@ -148,15 +147,6 @@ impl KeyFile {
         }
         self.entries.retain(|entry| entry.is_valid(now));
         Ok(())
-    }
-
-    /// Marks the keys that `earlier` lacks as encrypted. Marking a key in use would cut off all who have its old entry.
-    pub fn encrypt_new_keys(&mut self, earlier: &KeyFile) {
-        for entry in &mut self.entries {
-            if earlier.entries.iter().all(|old| old.key.id != entry.key.id) {
-                entry.key.is_encrypted = true;
-            }
-        }
     }
 
     fn has_successor(&self, old: &KeyEntry, end: SystemTime) -> bool {
@@ -429,8 +419,10 @@ mod tests {
     #[test]
     fn nothing_becomes_readable_when_an_encrypted_key_is_rotated_or_expires() {
         let mut file = KeyFile::draw(None).unwrap();
-        file.entries[0].key.is_encrypted = true;
-        file.rotate(None, at(0), Duration::from_secs(1)).unwrap();
+        for entry in &mut file.entries {
+            entry.key.is_encrypted = false;
+        }
+        file.rotate(Some("member"), at(0), Duration::from_secs(1)).unwrap();
         assert!(file.at(at(5)).own.unwrap().is_encrypted);
         for entry in file.entries.iter_mut().filter(|entry| entry.key.is_encrypted) {
             entry.until = Some(at(9));

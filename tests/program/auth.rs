@@ -129,11 +129,11 @@ fn a_running_cluster_gets_keys_and_changes_them_and_no_request_fails() {
 #[test]
 #[ignore = "long: .ci/run runs it"]
 fn a_running_cluster_gets_encrypted_keys_and_then_refuses_readable_datagrams() {
-    let (cluster, log) = (Cluster::new("encrypted"), Log::new());
+    let (cluster, log) = (Cluster::new("encrypted").with_readable_keys(), Log::new());
     let mut members = cluster.start(&log);
     let load = Load::on(&cluster);
     auth(&cluster, &["export", "writer", "old"]);
-    auth(&cluster, &["rotate", "--overlap", "2s", "--encrypted"]);
+    auth(&cluster, &["rotate", "--overlap", "2s"]);
     wait_until("the old key ends", || refusal(&cluster, "old", &["get", "k"]));
     assert_eq!(members.remove(0).terminate(), Some(0));
     members.push(Member::spawn("n1", cluster.node("n1"), &log));
@@ -159,9 +159,25 @@ fn a_running_cluster_gets_encrypted_keys_and_then_refuses_readable_datagrams() {
 }
 
 #[test]
+fn each_command_that_makes_keys_makes_encrypted_ones() {
+    let cluster = Cluster::new("new-keys");
+    let path = cluster.folder.join("test/cluster.keys");
+    let count = |line| fs::read_to_string(&path).unwrap().matches(line).count();
+    assert_eq!([count("[[key]]"), count("encrypted = true")], [3, 3]);
+    fs::remove_file(&path).unwrap();
+    auth(&cluster, &["init"]);
+    auth(&cluster, &["add", "shop", "--role", "writer"]);
+    assert_eq!([count("[[key]]"), count("encrypted = true")], [4, 4]);
+    let cluster = cluster.with_readable_keys();
+    auth(&cluster, &["rotate", "--encrypted"]);
+    assert_eq!([count("[[key]]"), count("encrypted = true")], [8, 4]);
+}
+
+#[test]
 fn new_and_older_clusters_encrypt_by_themselves_and_the_status_names_who_does_not() {
     for epoch in [0, 1] {
-        let (cluster, log) = (Cluster::new(&format!("quic-{epoch}")), Log::new());
+        let (cluster, log) =
+            (Cluster::new(&format!("quic-{epoch}")).with_readable_keys(), Log::new());
         let mut options = Vec::new();
         if epoch == 1 {
             // An older program has drawn this id.

@@ -168,7 +168,7 @@ fn a_member_that_only_the_operator_reaches_does_not_count() {
 #[test]
 #[ignore = "long: .ci/run runs it"]
 fn a_quorum_needs_a_new_member_only_once_that_holds_the_state() {
-    let (cluster, log) = (Cluster::new("two-steps"), Log::new());
+    let (cluster, log) = (Cluster::new("two-steps").with_readable_keys(), Log::new());
     // The router must be able to read the datagrams.
     cluster.without_quic();
     let (mut members, inside) = (cluster.start(&log), places());

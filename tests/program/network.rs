@@ -108,7 +108,7 @@ fn members_may_have_addresses_of_both_versions_of_ip() {
 /// Commands, replies, votes, and pages of promises or of the log may be larger than a datagram.
 #[test]
 fn large_messages_travel_in_parts() {
-    let (cluster, log) = (Cluster::new("parts"), Log::new());
+    let (cluster, log) = (Cluster::new("parts").with_readable_keys(), Log::new());
     cluster.edit(|file| format!("{file}[network]\ndatagram = 512\n"));
     let members = cluster.start(&log);
     let values = [0, 1, 300, 512, 1400, 9000, 30_000].map(|bytes| "v".repeat(bytes));

@@ -269,20 +269,6 @@ fn a_new_cluster_gives_higher_numbers_and_applies_no_old_request_again() {
     }
 }
 
-#[test]
-fn a_cluster_that_is_recovered_from_an_encrypted_one_is_encrypted() {
-    let cluster = Cluster::new("stays-encrypted");
-    let (old, member) = Single::found(&cluster, &["init", "old", "--encrypted"]);
-    old.put("first");
-    drop(member);
-
-    let recover = ["recover", "new", "--from", "old/data/n1", "--config", "old/cluster.toml"];
-    let (new, _member) = Single::found(&cluster, &recover);
-    let keys = fs::read_to_string(cluster.folder.join("new/cluster.keys")).unwrap();
-    assert!(keys.contains("encrypted = true") && !keys.contains("encrypted = false"));
-    assert_eq!(json(&new.ask(&["get", "owner"]))["value"], "first");
-}
-
 /// The names of the files of both roles, and the times of their last changes.
 fn files(data: &Path) -> BTreeMap<PathBuf, SystemTime> {
     let roles = ["leader", "acceptor"].map(|role| fs::read_dir(data.join(role)).unwrap());

@@ -28,7 +28,7 @@ async fn assert_goes_on_above(seen: i64, mut cluster: Cluster) -> i64 {
 }
 
 #[tokio::test]
-async fn revisions_go_on_after_a_recovery_and_after_a_restore_with_a_bump() {
+async fn revisions_go_on_after_a_recovery_and_after_a_restore() {
     let mut old = Cluster::start(1, &[]).await;
     let etcd = old.client(0).await;
     etcd.put(put("saved", "")).await.unwrap();
@@ -38,8 +38,14 @@ async fn revisions_go_on_after_a_recovery_and_after_a_restore_with_a_bump() {
     old.kill(0);
     let backup = old.path("backup").display().to_string();
 
-    let said = old.must(&["init", "plain", "--members", "1", "--from", &backup]);
-    assert!(said.contains("revision goes back") && said.contains("--bump-revision"), "{said}");
+    let mut kept = Cluster::empty(1, &[]);
+    kept.init(&["--from", &backup, "--keep-revision"]);
+    kept.start_all().await;
+    assert_eq!(revision(&kept.client(0).await.range(get("saved")).await.unwrap().header), 2);
+
+    let plain = Cluster::empty(1, &[]);
+    plain.init(&["--from", &backup]);
+    assert!(assert_goes_on_above(seen, plain).await > 1_000_000_000);
 
     let bumped = Cluster::empty(1, &[]);
     bumped.init(&["--from", &backup, "--bump-revision", "1000"]);

@@ -83,7 +83,7 @@ impl Udp {
         if self.quic.dials() {
             let clients = self.readable_clients().in_words(now)?;
             Some(format!(
-                "gets requests in the clear from {clients}. Upgrade these clients; `synod auth rotate --encrypted` then \
+                "gets requests in the clear from {clients}. Upgrade these clients; `synod auth rotate` then \
                  refuses such requests"
             ))
         } else if self.quic.can_dial() {
