@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use synod::{ClusterConfig, Member};
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 
 use crate::front::{Front, Retention, workers};
 use crate::http::{Audience, STOP_TIME, Server};
@@ -60,8 +61,8 @@ impl Endpoint {
         })
     }
 
-    pub fn set_peers(&mut self, peers: Peers, listeners: Vec<Listener>) {
-        self.peers = Some((Arc::new(peers), listeners));
+    pub fn set_peers(&mut self, peers: Arc<Peers>, listeners: Vec<Listener>) {
+        self.peers = Some((peers, listeners));
     }
 
     pub fn stopper(&self) -> Stopper {
@@ -82,16 +83,18 @@ impl Endpoint {
         let metrics = Metrics::new(member.metrics(), self.started_at);
         let peers = self.peers.as_ref().map(|(peers, _)| Arc::clone(peers));
         let front = Arc::new(Front::new(member, config, self.options.limits, metrics, peers)?);
-        if let Some((peers, listeners)) = self.peers.take() {
-            serve_peers(&front, &peers, listeners, member)?;
-        }
+        let (opens, is_open) = watch::channel(false);
+        let peers = self.peers.take().map(|(peers, listeners)| {
+            serve_peers(&front, &peers, listeners, member).map(|()| peers)
+        });
+        let peers = peers.transpose()?;
         let has_certified_users = self.options.has_certified_users();
         let clients =
             Arc::new(Server::new(Arc::clone(&front), Audience::Clients { has_certified_users }));
         let monitors = Arc::new(Server::new(Arc::clone(&front), Audience::Monitors));
         let own_host = leader.to_string().rsplit_once(':').unwrap_or_default().0.to_owned();
-        let mut urls = self.listen(&clients, &self.options.urls(), &own_host)?;
-        self.listen(&monitors, &self.options.listen_metrics_urls, &own_host)?;
+        let mut urls = self.listen(&clients, &self.options.urls(), &own_host, &is_open)?;
+        self.listen(&monitors, &self.options.listen_metrics_urls, &own_host, &is_open)?;
         if let Some(tls) = self.tls {
             runtime.spawn(tls.report(member.reporter(), "certificates"));
         }
@@ -108,9 +111,14 @@ impl Endpoint {
                 listener.on_event(event);
             }
         })?;
-        thread::Builder::new()
-            .name("etcd-front".into())
-            .spawn(move || runtime.block_on(front.run(urls, self.retention)))?;
+        let run = async move {
+            if let Some(peers) = peers {
+                peers.wait_for_claims().await;
+            }
+            opens.send_replace(true);
+            front.run(urls, self.retention).await;
+        };
+        thread::Builder::new().name("etcd-front".into()).spawn(move || runtime.block_on(run))?;
         Ok(())
     }
 
@@ -121,6 +129,7 @@ impl Endpoint {
         server: &Arc<Server>,
         urls: &[ListenUrl],
         own_host: &str,
+        is_open: &watch::Receiver<bool>,
     ) -> Result<Vec<ListenUrl>, Error> {
         let is_for_clients = server.audience.is_clients();
         let option = if is_for_clients { "--listen-client-urls" } else { "--listen-metrics-urls" };
@@ -130,7 +139,8 @@ impl Endpoint {
             let sockets = sockets
                 .into_iter()
                 .map(|socket| tokio::net::TcpListener::from_std(socket).map(Listening::Tcp));
-            self.serve(server, &ListenUrl::Tcp(url.clone()), sockets.collect::<Result<_, _>>()?);
+            let sockets = sockets.collect::<Result<_, _>>()?;
+            self.serve(server, &ListenUrl::Tcp(url.clone()), sockets, is_open);
             if is_for_clients && !address.ip().is_loopback() && !url.is_tls {
                 tracing::warn!(
                     "{url} has no TLS: passwords travel in the clear, and without users, whoever can reach it can read \
@@ -144,14 +154,21 @@ impl Endpoint {
             if let ListenUrl::Unix { path, .. } = url {
                 let socket = Listening::at_path(path.as_ref());
                 let socket = socket.map_err(|why| listeners::cannot_listen(url, &why, option))?;
-                self.serve(server, url, vec![socket]);
+                self.serve(server, url, vec![socket], is_open);
                 reachable.push(url.clone());
             }
         }
         Ok(reachable)
     }
 
-    fn serve(&self, server: &Arc<Server>, url: &ListenUrl, sockets: Vec<Listening>) {
+    /// Connections wait in the system until `is_open`.
+    fn serve(
+        &self,
+        server: &Arc<Server>,
+        url: &ListenUrl,
+        sockets: Vec<Listening>,
+        is_open: &watch::Receiver<bool>,
+    ) {
         let tls = if url.is_tls() { self.tls.clone() } else { None };
         if server.audience == Audience::Monitors {
             tracing::info!("serves metrics and probes at {url}");
@@ -162,7 +179,13 @@ impl Endpoint {
             }
         }
         for socket in sockets {
-            tokio::spawn(Arc::clone(server).listen(socket, tls.clone()));
+            let listen = Arc::clone(server).listen(socket, tls.clone());
+            let mut is_open = is_open.clone();
+            tokio::spawn(async move {
+                if is_open.wait_for(|is_open| *is_open).await.is_ok() {
+                    listen.await;
+                }
+            });
         }
     }
 }

@@ -8,6 +8,7 @@
 
 pub mod api;
 pub mod client;
+pub mod data_dir;
 pub mod database;
 pub mod endpoint;
 pub mod front;

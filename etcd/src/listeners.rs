@@ -4,8 +4,7 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 
-use rustix::net::sockopt::{set_ipv6_v6only, set_socket_reuseaddr};
-use rustix::net::{AddressFamily, SocketType};
+use socket2::{Domain, Socket, Type};
 
 use crate::url::Url;
 
@@ -112,16 +111,14 @@ fn add_ipv6(listener: &mut Listener, taken: &[SocketAddr]) {
 }
 
 fn bind(address: SocketAddr, is_only_ipv6: bool) -> io::Result<TcpListener> {
-    let family = if address.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
-    let socket = rustix::net::socket(family, SocketType::STREAM, None)?;
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     // Otherwise, a restart would have to wait until the connections of the last run are forgotten.
-    set_socket_reuseaddr(&socket, true)?;
+    socket.set_reuse_address(true)?;
     if is_only_ipv6 {
-        set_ipv6_v6only(&socket, true)?;
+        socket.set_only_v6(true)?;
     }
-    rustix::net::bind(&socket, &address)?;
-    rustix::net::listen(&socket, BACKLOG)?;
-    let socket = TcpListener::from(socket);
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
     socket.set_nonblocking(true)?;
-    Ok(socket)
+    Ok(socket.into())
 }

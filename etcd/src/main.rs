@@ -10,13 +10,15 @@ use std::sync::Arc;
 use std::{env, fs, io};
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser};
-use synod::AnyStateMachine;
 use synod::cli::Application;
+use synod::{AnyStateMachine, ClusterConfig, Member};
+use synod_etcd::data_dir::{DataDir, InUse, config_of_one};
 use synod_etcd::endpoint::Endpoint;
 use synod_etcd::options::Options;
-use synod_etcd::peers::folder::Folder;
+use synod_etcd::peers::Peers;
+use synod_etcd::peers::folder::{Folder, MemberName};
 use synod_etcd::peers::options::PeerOptions;
-use synod_etcd::settings::{DEFAULT_DATA_DIR, Mode, Settings, config_of_one, peer_options_of_tool};
+use synod_etcd::settings::{DEFAULT_DATA_DIR, Mode, Settings, go, peer_options_of_tool};
 use synod_etcd::store::Store;
 use synod_etcd::tls::peers::PeerCertificates;
 use synod_etcd::url::{ListenUrl, Url};
@@ -26,13 +28,18 @@ use synod_etcd::{Error, database, import, manual, peers};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const NAME: &str = "synod-etcd";
+/// The name of a member without peers.
+const LONE_MEMBER: &str = "n1";
 /// The commands that synod's command line runs without any help from here.
 const COMMANDS: [&str; 8] =
     ["init", "status", "member", "auth", "snapshot", "recover", "inspect", "log"];
 
+const NEEDS_CERTIFICATES: &str = "the members ask for a certificate: add the member's --peer-cert-file, \
+                                  --peer-key-file and --peer-trusted-ca-file";
+
 /// A store with etcd's v3 API. Without a command, it starts as etcd does.
 #[derive(Parser)]
-#[command(name = NAME, version, no_binary_name = true)]
+#[command(name = NAME, version, no_binary_name = true, args_override_self = true)]
 #[command(after_help = "--config-file FILE reads etcd's options from YAML.
 
 Commands, each with its own --help:
@@ -51,6 +58,11 @@ struct Alone {
     /// Where the member keeps its data; with peer URLs, the default is NAME.etcd. The variable is ETCD_DATA_DIR
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA_DIR)]
     data_dir: PathBuf,
+    /// Become a cluster of one, with the data of this member, after most others are lost. The variable is
+    /// ETCD_FORCE_NEW_CLUSTER
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", value_parser = go::boolean)]
+    force_new_cluster: Option<bool>,
     /// off, error, warn, info, debug or trace. Also --log-level, SYNOD_LOG or ETCD_LOG_LEVEL. The default is info
     #[arg(long, value_name = "LEVEL")]
     log: Option<OsString>,
@@ -69,7 +81,9 @@ struct Manpages {
     folder: PathBuf,
 }
 
-/// Exit codes, as synod has them: a wrong command line, a command that has failed, and output that cannot be written.
+/// Exit codes, as synod has them: a start that may work later, a wrong command line, a command that has failed, and
+/// output that cannot be written.
+const EXIT_NOT_NOW: u8 = 1;
 const EXIT_USAGE: u8 = 2;
 const EXIT_FAILED: u8 = 4;
 const EXIT_OUTPUT: u8 = 5;
@@ -118,7 +132,7 @@ fn parse<T: Args + FromArgMatches>(
 fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
     let application = Application::new(NAME, AnyStateMachine::new(Store::default()))
         .tolerant_timing()
-        .foreign_backups(|path| Ok(database::load_file(path)?.map(AnyStateMachine::new)));
+        .foreign_backups(read_snapshot);
     let prepared = match arguments.get(1).and_then(|command| command.to_str()) {
         Some("import") => return run_import(arguments.split_off(2)),
         Some("manpages") => return write_manual(arguments.split_off(2)),
@@ -134,10 +148,13 @@ fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
         Some(command) if COMMANDS.contains(&command) => return run_tool(application, arguments),
         _ => prepare_without_command(arguments.into_iter().skip(1).collect()),
     };
-    let Prepared { settings, endpoint, certificates, for_node } =
-        prepared.map_err(|why| Failure::new(EXIT_USAGE, why))?;
-    let application = match certificates {
-        Some(certificates) => application.certificates(certificates),
+    let Prepared { settings, endpoint, peers, for_node, data_dir: _locked } =
+        prepared.map_err(|why| {
+            let code = if why.is::<InUse>() { EXIT_NOT_NOW } else { EXIT_USAGE };
+            Failure::new(code, why)
+        })?;
+    let application = match peers {
+        Some(peers) => with_peers(application, &peers),
         None => application,
     };
     let stopper = endpoint.stopper();
@@ -148,16 +165,54 @@ fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
         .main_with([NAME.into(), "node".into()].into_iter().chain(for_node)))
 }
 
+fn read_snapshot(path: &Path) -> Result<Option<AnyStateMachine>, Error> {
+    let store = database::load_file(path)?;
+    if store.is_some() && database::may_be_stale(path) {
+        complain(database::STALE);
+    }
+    Ok(store.map(AnyStateMachine::new))
+}
+
+fn with_peers(application: Application, peers: &Arc<Peers>) -> Application {
+    let adviser = Arc::clone(peers);
+    let named = Arc::clone(peers);
+    let application = application
+        .advice(move |remedy| adviser.advice(remedy))
+        .member_names(move || named.names().into_iter().map(MemberName::into_pair).collect());
+    match peers.certificates.clone() {
+        Some(certificates) => application.certificates(certificates),
+        None => application,
+    }
+}
+
 /// Runs one of synod's commands. With the file of a member that has certificates, it needs those too.
 fn run_tool(application: Application, arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
-    let Ok(saved) = Folder::around(&config_file_in(&arguments)).load() else {
+    let folder = Folder::around(&config_file_in(&arguments));
+    let Ok(saved) = folder.load() else {
         return Ok(application.main_with(arguments));
     };
     let usage = |why| Failure::new(EXIT_USAGE, why);
-    let (options, arguments) = peer_options_of_tool(arguments, env::vars_os()).map_err(usage)?;
+    let (options, mut arguments) =
+        peer_options_of_tool(arguments, env::vars_os()).map_err(usage)?;
+    let names: Vec<_> = saved.names.into_iter().map(MemberName::into_pair).collect();
+    // A command such as `member remove NAME` gets the name that the tools show.
+    if arguments.get(1).is_some_and(|command| command == "member")
+        && let Some(name) = arguments.get_mut(3)
+        && let Some((of_synod, _)) = names.iter().find(|(_, of_etcd)| name == of_etcd.as_str())
+    {
+        *name = of_synod.into();
+    }
+    let application =
+        application.advice(peers::advice::general).member_names(move || names.clone());
     let urls = saved.own_urls.iter().chain(&saved.urls_of_others).flat_map(|url| url.parse());
     let urls: Vec<Url> = urls.collect();
-    let Some(files) = options.tls.files().filter(|_| urls.iter().any(|url| url.is_tls)) else {
+    let is_tls = urls.iter().any(|url| url.is_tls);
+    let Some(files) = options.tls.files().filter(|_| is_tls) else {
+        let asks_members = ["status", "member"].iter().any(|command| arguments[1] == *command)
+            || arguments[1..].starts_with(&["snapshot".into(), "save".into()]);
+        if is_tls && asks_members && !folder.has_keys() {
+            return Err(usage(NEEDS_CERTIFICATES.into()));
+        }
         return Ok(application.main_with(arguments));
     };
     let certificates = PeerCertificates::start(files).map_err(usage)?;
@@ -205,7 +260,9 @@ fn write_manual(arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
 struct Prepared {
     settings: Settings,
     endpoint: Endpoint,
-    certificates: Option<Arc<PeerCertificates>>,
+    peers: Option<Arc<Peers>>,
+    /// `None` under `node`.
+    data_dir: Option<DataDir>,
     /// The arguments for synod's command `node`.
     for_node: Vec<OsString>,
 }
@@ -213,7 +270,13 @@ struct Prepared {
 fn prepare_node(arguments: Vec<OsString>) -> Result<Prepared, Error> {
     let mut settings = Settings::read(Mode::Node, arguments, env::vars_os())?;
     let endpoint = checked_endpoint(settings.options()?, &settings)?;
-    Ok(Prepared { for_node: settings.others.clone(), settings, endpoint, certificates: None })
+    Ok(Prepared {
+        for_node: settings.others.clone(),
+        settings,
+        endpoint,
+        peers: None,
+        data_dir: None,
+    })
 }
 
 /// Checks the options for clients. After an error it prints the warnings, which would otherwise wait for the member's
@@ -252,18 +315,29 @@ fn prepare_without_command(arguments: Vec<OsString>) -> Result<Prepared, Error> 
     let options = settings.options()?;
     let port = options.urls().iter().find_map(ListenUrl::as_tcp).map_or(0, |url| url.port);
     let mut endpoint = checked_endpoint(options, &settings)?;
-    let mut certificates = None;
+    let is_forced = alone.force_new_cluster == Some(true);
+    let mut peers = None;
+    let data_dir;
     let mut for_node = if settings.mode == Mode::Peer {
         let options = settings.peer_options()?;
-        let (folder, restored) = settings.check_peer(&options.name)?;
-        let member = peers::start::prepare(&options, &folder, restored.as_ref(), &complain)?;
+        let (path, restored) = settings.check_peer(&options.name)?;
+        data_dir = DataDir::open(&path)?;
+        let member =
+            peers::start::prepare(&options, &data_dir, restored.as_ref(), is_forced, &complain)?;
         settings.add_warnings(member.warnings);
-        certificates = member.peers.certificates.clone();
-        endpoint.set_peers(member.peers, member.listeners);
+        let shared = Arc::new(member.peers);
+        endpoint.set_peers(Arc::clone(&shared), member.listeners);
+        peers = Some(shared);
         member.for_node
     } else {
         settings.check_alone(&alone.data_dir)?;
-        vec!["n1".into(), "--config".into(), create_once(&alone.data_dir, port)?.into()]
+        data_dir = DataDir::open(&alone.data_dir)?;
+        let config = create_once(data_dir.path(), port)?;
+        if is_forced {
+            check_is_alone(&config)?;
+        }
+        data_dir.guard()?;
+        vec![LONE_MEMBER.into(), "--config".into(), config.into()]
     };
     let log_format = alone.log_format.map(OsString::from);
     let passed_on =
@@ -273,7 +347,18 @@ fn prepare_without_command(arguments: Vec<OsString>) -> Result<Prepared, Error> 
             for_node.extend([flag.into(), value]);
         }
     }
-    Ok(Prepared { settings, endpoint, certificates, for_node })
+    Ok(Prepared { settings, endpoint, peers, data_dir: Some(data_dir), for_node })
+}
+
+/// Fails if `synod-etcd member add` has given others to the cluster of one, whose data would still be served.
+fn check_is_alone(file: &Path) -> Result<(), Error> {
+    let config = ClusterConfig::from_bytes(&fs::read(file)?)?;
+    if Member::is_alone(&config, file.parent().unwrap_or(file), LONE_MEMBER)? {
+        return Ok(());
+    }
+    Err("--force-new-cluster is refused: this cluster has grown without peer URLs. `synod-etcd recover` creates a new \
+         one from the disk of this member"
+        .into())
 }
 
 /// Creates the cluster of one in this folder unless it exists, and returns its file. A new cluster gets the first two free
@@ -283,8 +368,6 @@ fn create_once(folder: &Path, port: u16) -> Result<PathBuf, Error> {
     if config.exists() {
         return Ok(config);
     }
-    fs::create_dir_all(folder)
-        .map_err(|why| format!("cannot create {}: {why}", folder.display()))?;
     let is_free = |port: u16| UdpSocket::bind(("127.0.0.1", port)).is_ok();
     let from = if port == 0 { UdpSocket::bind("127.0.0.1:0")?.local_addr()?.port() } else { port };
     let port = (from..u16::MAX)

@@ -39,6 +39,7 @@ pub fn write(command: clap::Command, folder: &Path) -> io::Result<()> {
             Rule::DataDir => "Under node, a warning; refused if the folder has other data",
             Rule::WalDir => "A warning; refused if the folder has the data of etcd",
             Rule::Discovery => "Refused; under node, a warning",
+            Rule::Force => "Under node, refused",
             Rule::Warn => "A warning",
             Rule::Refuse => "Refused",
         };

@@ -67,6 +67,21 @@ pub fn load_file(path: &Path) -> Result<Option<Store>, LoadError> {
     load(file).map(Some)
 }
 
+/// Returns true if this snapshot, or the database that was restored from it, was taken without a quorum.
+pub fn may_be_stale(path: &Path) -> bool {
+    let mut is_marked = false;
+    let mut read = || -> Result<bool, LoadError> {
+        let file = File::open(path)?;
+        let length = file.metadata()?.len();
+        Reader::open(file, length - length % SECTOR)?.read_bucket(META, |key, _| {
+            is_marked |= key == MAY_BE_STALE;
+            Ok(())
+        })
+    };
+    // Whoever loads the file reports what is wrong with it.
+    read().is_ok() && is_marked
+}
+
 pub fn load(mut file: impl Read + Seek) -> Result<Store, LoadError> {
     let length = verify_checksum(&mut file)?;
     load_database(file, length)

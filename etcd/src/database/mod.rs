@@ -8,7 +8,7 @@
 //! | `lease` | its id | its id and its time to live |
 //! | `authUsers`, `authRoles` | the name | the user or the role |
 //! | `auth` | | whether users are enabled, and the number of their changes |
-//! | `meta` | | the compacted revision, and the position in the log |
+//! | `meta` | | the compacted revision, the position in the log, and synod-etcd's mark if no quorum has confirmed the state |
 //! | `alarm`, `cluster`, `members`, `members_removed` | | They describe the old cluster, so they are written empty, and not read. |
 
 mod bolt;
@@ -16,7 +16,7 @@ mod load;
 pub mod restored;
 mod save;
 
-pub use self::load::{LoadError, load, load_file};
+pub use self::load::{LoadError, load, load_file, may_be_stale};
 pub use self::save::{Origin, save};
 use crate::api::messages;
 
@@ -33,6 +33,11 @@ const META: &str = "meta";
 /// etcd refuses earlier revisions from the moment that it schedules a compaction. It removes them later.
 const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
 const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
+/// etcd ignores this key.
+const MAY_BE_STALE: &[u8] = b"synodMayBeStale";
+
+/// What the operator is told of a snapshot with that mark.
+pub const STALE: &str = "this snapshot was taken without a quorum, so it may lack the last writes";
 
 messages! {
     LeaseEntry {

@@ -68,7 +68,12 @@ impl Restored {
         let [log] = &files[..] else { return None };
         let mut bytes = Vec::new();
         File::open(log).ok()?.take(MAX_LOG).read_to_end(&mut bytes).ok()?;
-        Some(Restored { database: data_dir.join("member/snap/db"), ..Restored::parse(&bytes)? })
+        let database = data_dir.join("member/snap/db");
+        // A log on another disk stays behind when the database is imported.
+        if !database.is_file() {
+            return None;
+        }
+        Some(Restored { database, ..Restored::parse(&bytes)? })
     }
 
     pub fn parse(mut log: &[u8]) -> Option<Self> {

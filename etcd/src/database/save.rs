@@ -22,6 +22,8 @@ pub struct Origin {
     pub member_id: u64,
     /// The position in the log.
     pub index: u64,
+    /// True if no quorum has confirmed the state. A restore keeps this mark.
+    pub may_be_stale: bool,
 }
 
 /// Returns the messages of the call `Snapshot`. As at etcd, the last one has only the checksum.
@@ -79,6 +81,9 @@ fn meta(store: &Store, origin: Origin) -> Vec<(Vec<u8>, Value)> {
         entry("term", store.meta.term.max(1).to_be_bytes()),
         entry("confState", serde_json::json!({"voters": [origin.member_id]}).to_string()),
     ];
+    if origin.may_be_stale {
+        entries.push(entry(MAY_BE_STALE, [1]));
+    }
     if store.keys.compacted >= 0 {
         let compacted = Position { revision: store.keys.compacted, ..default() }.encode();
         entries.push(entry(SCHEDULED_COMPACTION, compacted.clone()));

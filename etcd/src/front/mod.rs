@@ -41,6 +41,7 @@ use tokio::time::timeout;
 
 use self::admission::{Admission, Ticket};
 pub use self::backup::Backup;
+pub use self::cluster::member_id;
 pub use self::compactor::{Retention, Schedule};
 pub use self::election::Observer;
 pub use self::lease::MAX_RENEWALS;
@@ -86,6 +87,7 @@ pub struct Front {
     member_id: u64,
     client: SharedClient,
     reader: Reader<Store>,
+    own_disk: synod::OwnDisk,
     reporter: synod::Reporter,
     hub: hub::Hub,
     /// Admits the writes of keys.
@@ -133,9 +135,10 @@ impl Front {
             name: member.name().into(),
             peers,
             cluster_id: id_of(config.id.to_string().as_bytes()),
-            member_id: cluster::member_id(config, member.name()),
+            member_id: member_id(config, member.name()),
             client,
             reader: member.reader(),
+            own_disk: member.own_disk(),
             reporter: member.reporter(),
             hub: hub::Hub::default(),
             admission: Admission::new(INITIAL_WINDOW, MIN_WINDOW..=MAX_WINDOW),

@@ -1,6 +1,8 @@
 //! Answers the [questions of peers](crate::peers::ask), and says why a peer is not heard.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use synod::{Certificates, MemberList, RoleState, StatusError};
@@ -10,10 +12,11 @@ use super::Front;
 use super::members::address_in;
 use crate::api::*;
 use crate::peers::Peers;
-use crate::peers::ask::{self, Failure, Identity, JoinRequest, JoinResponse};
+use crate::peers::ask::{Failure, IdentifyRequest, Identity, JoinRequest, JoinResponse};
+use crate::peers::folder::MemberName;
 use crate::store::auth::MAX_NAME;
 use crate::store::plans::STARTED;
-use crate::store::{Caller, Plan};
+use crate::store::{Caller, Plan, Store};
 
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
 /// The time between two searches for a cause, and the longer one after a search has found any.
@@ -28,18 +31,28 @@ impl Front {
         certificates.is_some_and(|certificates| certificates.admits(chain, address, true))
     }
 
-    pub async fn identify(&self) -> Result<Identity> {
-        let mut started = Vec::new();
-        if *self.is_ready.borrow() {
-            started.extend(self.local().await?.meta.members.iter().map(|it| it.name.clone()));
-        }
-        Ok(Identity {
+    pub async fn identify(&self, request: IdentifyRequest) -> Result<Identity> {
+        let peers = self.peers.as_ref().ok_or(NO_PEERS)?;
+        let mut identity = Identity {
             cluster_id: self.config.id.to_string(),
             begins: self.config.begins.map(|digest| digest.to_string()).unwrap_or_default(),
             name: self.name.clone(),
             members: self.membership.borrow().clone().unwrap_or_default().members,
-            started,
-        })
+            urls_of_others: peers.urls_of_others().iter().map(ToString::to_string).collect(),
+            ..default()
+        };
+        peers.on_call(&request.caller, &identity.cluster_id).await;
+        if *self.is_ready.borrow()
+            && let Ok(view) = self.local().await
+        {
+            identity.started = view.meta.members.iter().map(|it| it.name.clone()).collect();
+            let own = view.meta.published(&self.name);
+            identity.client_urls = own.map(|own| own.client_urls.clone()).unwrap_or_default();
+            if *self.has_quorum.borrow() {
+                identity.listed = self.members_in(&view)?.into_iter().map(|it| it.member).collect();
+            }
+        }
+        Ok(identity)
     }
 
     /// Lets a member start for which `MemberAdd` has made a plan.
@@ -62,7 +75,8 @@ impl Front {
         // That path is one of this machine.
         let lines: Vec<&str> =
             config.lines().filter(|line| !line.starts_with("key_file")).collect();
-        Ok(JoinResponse { name, config: lines.join("\n") })
+        let names = self.peers.as_ref().ok_or(NO_PEERS)?.names();
+        Ok(JoinResponse { name, config: lines.join("\n"), names })
     }
 
     async fn census(&self) -> Result<Result<MemberList, StatusError>> {
@@ -75,26 +89,28 @@ impl Front {
             .await
     }
 
-    /// Keeps the URLs of the other members up to date.
+    /// Keeps the URLs and the names of the members up to date.
     pub(super) async fn follow_peers(&self) {
         let Some(peers) = &self.peers else { return };
         loop {
+            peers.call_others();
             sleep(FOLLOW_INTERVAL).await;
-            let Ok(members) = self.local().await.and_then(|view| self.members_in(&view)) else {
-                continue;
-            };
+            let Ok(view) = self.local().await else { continue };
+            let Ok(members) = self.members_in(&view) else { continue };
+            let names = names_in(&view, peers, |name| self.is_member(name));
+            drop(view);
             let others = members.into_iter().filter(|listed| listed.name != self.name);
             let urls = others.filter_map(|listed| listed.member.peer_urls.into_iter().next());
-            if peers.set_urls_of_others(urls.collect())
+            if peers.set_members(urls.collect(), names)
                 && let Ok(worker) = self.workers.census.enter().await
             {
-                let peers = std::sync::Arc::clone(peers);
+                let peers = Arc::clone(peers);
                 let _ = worker.run(move || peers.save()).await;
             }
         }
     }
 
-    /// While a peer is missing, asks it over TCP too. Operators of etcd have opened their firewalls only for that.
+    /// While a peer is missing, says what it answers over TCP. Operators of etcd have opened their firewalls only for that.
     pub(super) async fn diagnose_peers(&self) {
         let Some(peers) = &self.peers else { return };
         loop {
@@ -118,8 +134,8 @@ impl Front {
     async fn causes_of_silence(&self, peers: &Peers) -> Vec<String> {
         let mut causes = Vec::new();
         let mut running = Vec::new();
-        for url in peers.urls_of_others() {
-            match ask::identify(&url, peers.certificates.as_deref()).await {
+        for (url, answer) in peers.answers() {
+            match answer {
                 Ok(peer) if peer.cluster_id != self.config.id.to_string() => {
                     causes.push(format!("{url} belongs to another cluster"));
                 }
@@ -151,4 +167,19 @@ impl Front {
         }
         causes
     }
+}
+
+/// Returns the members whose two names differ. One that the store does not know yet keeps the name that it has had.
+fn names_in(store: &Store, peers: &Peers, is_member: impl Fn(&String) -> bool) -> Vec<MemberName> {
+    let published = store.meta.members.iter().map(|member| (&member.name, &member.etcd_name));
+    let joining = store.meta.plans.iter().map(|plan| (&plan.name, &plan.etcd_name));
+    let mut names: BTreeMap<String, String> =
+        peers.names().into_iter().map(MemberName::into_pair).collect();
+    names.retain(|name, _| is_member(name));
+    for (of_synod, of_etcd) in published.chain(joining) {
+        if !of_etcd.is_empty() && of_synod != of_etcd {
+            names.insert(of_synod.clone(), of_etcd.clone());
+        }
+    }
+    names.into_iter().map(|(of_synod, of_etcd)| MemberName { of_synod, of_etcd }).collect()
 }

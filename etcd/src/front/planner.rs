@@ -92,8 +92,6 @@ impl Front {
 
 fn report(plan: &Plan, why: &str) {
     let url = plan.peer_urls.first().map_or("", String::as_str);
-    // synod's advice is about its own commands.
-    let why = why.split(". Start it there first").next().unwrap_or(why);
     match plan.stage {
         WITHDRAWN => tracing::warn!("cannot remove the member at {url} yet: {why}"),
         _ => {

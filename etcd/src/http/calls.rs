@@ -60,7 +60,7 @@ pub async fn serve(front: &Arc<Front>, route: Route, mut caller: Caller, mut io:
         Route::Watch(_) => Box::pin(watch(front, caller, io)).await,
         Route::Lease(call) => lease(front, call, caller, io).await,
         Route::Cluster(call) => cluster(front, call, caller, io).await,
-        Route::Peer(Peer::Identify) => unary!(io, Empty {} => front.identify()),
+        Route::Peer(Peer::Identify) => unary!(io, request => front.identify(request)),
         Route::Peer(Peer::Join) => unary!(io, request => front.join(request)),
         Route::Maintenance(call) => maintenance(front, call, caller, io).await,
         Route::Auth(call) => auth(front, call, caller, io).await,

@@ -1,14 +1,14 @@
-//! The folder `synod` in a member's `--data-dir`. etcd's own files may lie beside it, and are never changed.
+//! The folder `synod` in a member's [`--data-dir`](crate::data_dir).
 //!
 //! | file | contents |
 //! | --- | --- |
 //! | `member.json` | a [`Saved`] |
 //! | `cluster.toml`, `data`, `begins.snapshot` | what any member of synod has |
-//! | `cluster.keys` | without certificates, a key that everybody knows |
+//! | `cluster.keys` | without certificates, a key that everybody knows, until the operator replaces it |
 
-use std::fs::{self, DirBuilder, File, TryLockError};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use synod::ClusterConfig;
@@ -31,12 +31,34 @@ secret = \"0000000000000000000000000000000000000000000000000000000000000000\"
 encrypted = true
 ";
 
+/// The values of [`Saved::founding`]. This member has had others, or the operator has given it its state.
+pub const OF_CLUSTER: i32 = 0;
+/// It has founded its cluster alone, from an empty folder, and has not served yet.
+pub const NEW_FOUNDER: i32 = 1;
+/// It has then served, and is still alone.
+pub const SERVING_FOUNDER: i32 = 2;
+
 messages! {
+    MemberName {
+        of_synod: String = 1, string;
+        of_etcd: String = 2, string;
+    }
     Saved {
         /// synod's name for the member.
         name: String = 1, string;
         own_urls: Vec<String> = 2, string repeated;
         urls_of_others: Vec<String> = 3, string repeated;
+        /// The members whose two names differ.
+        names: Vec<MemberName> = 4, message repeated;
+        founding: i32 = 5, int32;
+        /// The peer URL of a member of another cluster that has [claimed](super::calls) this one. It is empty otherwise.
+        claimed_by: String = 6, string;
+    }
+}
+
+impl MemberName {
+    pub fn into_pair(self) -> (String, String) {
+        (self.of_synod, self.of_etcd)
     }
 }
 
@@ -44,8 +66,8 @@ messages! {
 pub struct Folder(PathBuf);
 
 impl Folder {
-    pub fn within(data_dir: &Path) -> Self {
-        Folder(data_dir.join("synod"))
+    pub fn at(path: PathBuf) -> Self {
+        Folder(path)
     }
 
     /// Returns the folder that has this configuration file.
@@ -63,28 +85,6 @@ impl Folder {
 
     pub fn config_file(&self) -> PathBuf {
         self.0.join(CONFIG)
-    }
-
-    /// Creates the folder, with what `fill` puts into it. After a crash, it is either whole or missing.
-    pub fn create(&self, fill: impl FnOnce(&Folder) -> Result<(), Error>) -> Result<(), Error> {
-        let unfinished = Folder(self.0.with_extension("unfinished"));
-        let cannot = |why: io::Error| format!("cannot create {}: {why}", self.0.display());
-        let create =
-            |path| DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(cannot);
-        let data_dir = self.0.parent().unwrap_or(&self.0);
-        create(data_dir)?;
-        let data_dir = File::open(data_dir).map_err(cannot)?;
-        if let Err(TryLockError::WouldBlock) = data_dir.try_lock() {
-            return Err(cannot(io::Error::other("another process is creating it")).into());
-        }
-        unless_missing(fs::remove_dir_all(&unfinished.0)).map_err(cannot)?;
-        create(&unfinished.0)?;
-        if let Err(why) = fill(&unfinished) {
-            let _ = fs::remove_dir_all(&unfinished.0);
-            return Err(why);
-        }
-        fs::rename(&unfinished.0, &self.0).map_err(cannot)?;
-        Ok(data_dir.sync_all().map_err(cannot)?)
     }
 
     pub fn load(&self) -> Result<Saved, String> {
@@ -108,15 +108,35 @@ impl Folder {
         self.replace(CONFIG, config.to_toml().as_bytes())
     }
 
+    /// Never replaces keys, which may be the operator's.
     pub fn add_open_key(&self) -> Result<(), String> {
-        self.replace(KEYS, OPEN_KEY.as_bytes())
+        if self.has_keys() { Ok(()) } else { self.replace(KEYS, OPEN_KEY.as_bytes()) }
     }
 
     /// Otherwise `node` would run this member with that key, and admit anybody.
     pub fn remove_open_key(&self) -> Result<(), String> {
         let path = self.0.join(KEYS);
-        unless_missing(fs::remove_file(&path))
-            .map_err(|why| format!("cannot remove {}: {why}", path.display()))
+        if !self.has_open_key() {
+            return Ok(());
+        }
+        fs::remove_file(&path).map_err(|why| format!("cannot remove {}: {why}", path.display()))
+    }
+
+    pub fn has_keys(&self) -> bool {
+        self.0.join(KEYS).symlink_metadata().is_ok()
+    }
+
+    /// Returns true if the file of keys is as this program has written it.
+    pub fn has_open_key(&self) -> bool {
+        self.read(KEYS).is_ok_and(|keys| keys == OPEN_KEY.as_bytes())
+    }
+
+    /// Takes the keys of the store that this one replaces, so that a recovery does not open the peer port.
+    pub fn copy_keys(&self, earlier: &Folder) -> Result<(), Error> {
+        if earlier.has_keys() {
+            self.replace(KEYS, &earlier.read(KEYS)?)?;
+        }
+        Ok(())
     }
 
     fn read(&self, name: &str) -> Result<Vec<u8>, String> {
@@ -145,8 +165,4 @@ impl Folder {
         };
         write().map_err(|why| format!("cannot write {}: {why}", path.display()))
     }
-}
-
-fn unless_missing(removed: io::Result<()>) -> io::Result<()> {
-    removed.or_else(|why| if why.kind() == ErrorKind::NotFound { Ok(()) } else { Err(why) })
 }

@@ -6,17 +6,28 @@
 //! | module | contents |
 //! | --- | --- |
 //! | [`options`] | etcd's options for peers |
-//! | [`start`] | founds a cluster or joins one, and turns the options into synod's configuration |
+//! | [`start`] | decides which store the member serves, and turns the options into synod's configuration |
+//! | `found`, `join` | the two ways to a new store |
 //! | [`folder`] | what a member keeps of that between two starts |
+//! | [`calls`] | lets a lone founder learn that it belongs to a cluster |
+//! | [`advice`] | what an operator can do, in etcd's commands |
 
+pub mod advice;
 pub mod ask;
+pub mod calls;
 pub mod folder;
+mod found;
+mod join;
 pub mod options;
 pub mod start;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use self::folder::{Folder, Saved};
+use synod::cli::Remedy;
+
+use self::advice::Outcast;
+use self::ask::{Failure, Identity};
+use self::folder::{Folder, MemberName, OF_CLUSTER, Saved};
 use crate::store::fnv_1a;
 use crate::tls::peers::PeerCertificates;
 use crate::url::Url;
@@ -32,11 +43,24 @@ pub struct Peers {
     pub certificates: Option<Arc<PeerCertificates>>,
     folder: Folder,
     saved: Mutex<Saved>,
+    /// Is held while the file is written, so that no earlier contents overtake later ones.
+    saving: Mutex<()>,
+    /// The result of the last call to each other member. A task calls that member for as long as it has an entry.
+    answers: Mutex<Vec<(Url, Result<Identity, Failure>)>>,
+    /// Is held during a call back.
+    calls_back: tokio::sync::Mutex<()>,
+    /// Both roles may end for the same reason.
+    way_back: OnceLock<String>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Peers {
+    /// Nothing may log while it has the result, because the log asks for the names of the members.
     fn saved(&self) -> MutexGuard<'_, Saved> {
-        self.saved.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.saved)
     }
 
     /// Returns the URLs at which the others reach this member.
@@ -48,20 +72,48 @@ impl Peers {
         self.saved().urls_of_others.iter().filter_map(|url| url.parse().ok()).collect()
     }
 
-    /// Notes where the other members are. Returns true if that is news, which [`save`](Self::save) keeps for the next
-    /// start: a certificate with a wildcard is admitted only for a known host.
-    pub fn set_urls_of_others(&self, urls: Vec<String>) -> bool {
-        if self.saved().urls_of_others == urls {
+    /// Notes where the other members are, and what the members are called. Returns true if that is news, which
+    /// [`save`](Self::save) keeps for the next start and for the tools.
+    pub fn set_members(&self, urls_of_others: Vec<String>, names: Vec<MemberName>) -> bool {
+        let mut saved = self.saved();
+        if saved.urls_of_others == urls_of_others && saved.names == names {
             return false;
         }
-        self.saved().urls_of_others = urls;
+        if !urls_of_others.is_empty() {
+            saved.founding = OF_CLUSTER;
+        }
+        saved.urls_of_others = urls_of_others;
+        saved.names = names;
+        drop(saved);
+        // A certificate with a wildcard is admitted only for a known host.
         if let Some(certificates) = &self.certificates {
             certificates.expect(&self.urls_of_others());
         }
         true
     }
 
+    /// Returns the members whose two names differ.
+    pub fn names(&self) -> Vec<MemberName> {
+        self.saved().names.clone()
+    }
+
+    /// Returns what this member's operator can do.
+    pub fn advice(&self, remedy: Remedy) -> String {
+        let own_url = self.own_urls().first().and_then(|url| url.parse().ok());
+        let (Remedy::Rejoin, Some(own_url)) = (remedy, own_url) else {
+            return advice::general(remedy);
+        };
+        let outcast = Outcast {
+            etcd_name: self.etcd_name.clone(),
+            own_url,
+            others: self.urls_of_others(),
+            certificates: self.certificates.clone(),
+        };
+        self.way_back.get_or_init(|| outcast.way_back()).clone()
+    }
+
     pub fn save(&self) {
+        let _saving = lock(&self.saving);
         let saved = self.saved().clone();
         if let Err(why) = self.folder.save(&saved) {
             tracing::warn!("{why}");

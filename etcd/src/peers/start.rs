@@ -1,37 +1,40 @@
-//! Prepares a member from etcd's options. At its first start, it founds a cluster or joins one.
+//! Prepares a member from etcd's options, with the store that its operator means.
 //!
-//! The questions to other members only give early and plain refusals. Safety does not rest on them: a member votes only
-//! once its peers have confirmed its journals, and only beside members with the same id and the same first state.
+//! | the folder has | the member |
+//! | --- | --- |
+//! | a snapshot that `etcdutl` has restored | founds a cluster with it |
+//! | a store, and the start has `--force-new-cluster` | founds a cluster of one with it, unless it is alone already |
+//! | anything, and a peer expects a new member at its URL | joins |
+//! | a store that another cluster has [claimed](super::calls) | refuses |
+//! | any other store | goes on |
+//! | nothing | joins or founds, as `--initial-cluster-state` says |
+//!
+//! The questions to other members only give early and plain refusals. Agreement does not rest on them: a member votes
+//! only once its peers have confirmed its journals, and only beside members with the same id and the same first state.
 
 use std::ffi::OsString;
-use std::fmt::Write;
 use std::net::{IpAddr, Ipv6Addr};
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use synod::{Address, AnyStateMachine, ClusterConfig, ClusterId, Member, MemberConfig, RoleKind};
-use tokio::runtime::Runtime;
+use synod::{Address, Member, MemberConfig, RoleKind};
 
-use super::ask::{self, Failure, Identity, JoinRequest, JoinResponse};
-use super::folder::{Folder, Saved};
+use super::Peers;
+use super::advice::Outcast;
+use super::folder::{Folder, OF_CLUSTER, Saved};
 use super::options::{ClusterState, InitialCluster, PeerOptions};
-use super::{Peers, founder_name};
 use crate::Error;
-use crate::api::{NOT_FOUND, PRECONDITION};
+use crate::api::default;
+use crate::data_dir::{DataDir, store_with_peers};
 use crate::database::restored::Restored;
+use crate::front::member_id;
 use crate::listeners::{self, Listener};
 use crate::tls::peers::PeerCertificates;
 use crate::url::Url;
 
 const DEFAULT_URL: &str = "http://localhost:2380";
 const MAX_HEARTBEAT: Duration = Duration::from_millis(30);
-/// A new member asks the cluster for this long before it gives up.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
-const JOIN_INTERVAL: Duration = Duration::from_millis(500);
-
-const ADD_IT_AGAIN: &str = "Remove it with `etcdctl member remove`, add it with `etcdctl member add`, and start it with \
-                            --initial-cluster-state existing";
 
 /// A member whose folder is complete.
 pub struct Prepared {
@@ -44,40 +47,46 @@ pub struct Prepared {
 }
 
 /// What is known before the member's folder is read or made.
-struct Start<'a> {
-    options: &'a PeerOptions,
+pub(super) struct Start<'a> {
+    pub options: &'a PeerOptions,
+    /// True with `--force-new-cluster`.
+    pub is_forced: bool,
     /// Invariant: there is at least one.
-    own_urls: Vec<Url>,
+    pub own_urls: Vec<Url>,
     /// Where the member listens for UDP.
     bind: IpAddr,
-    certificates: Option<Arc<PeerCertificates>>,
+    pub certificates: Option<Arc<PeerCertificates>>,
     /// Tells the operator of something that takes long. The member's log does not exist yet.
-    tell: &'a dyn Fn(&str),
+    pub tell: &'a dyn Fn(&str),
 }
 
-/// `restored` is what `etcdutl snapshot restore` has left in a folder that has no member yet.
+/// `restored` is what `etcdutl snapshot restore` has left in the folder since the member's last start.
 pub fn prepare(
     options: &PeerOptions,
-    data_dir: &Path,
+    data_dir: &DataDir,
     restored: Option<&Restored>,
+    is_forced: bool,
     tell: &dyn Fn(&str),
 ) -> Result<Prepared, Error> {
-    let folder = Folder::within(data_dir);
-    let saved = if folder.exists() { Some(folder.load()?) } else { None };
+    let folder = store_with_peers(data_dir.path());
+    let saved = if folder.exists() && restored.is_none() { Some(folder.load()?) } else { None };
     let own_urls = own_urls(options, saved.as_ref(), restored);
     let certificates = certificates(options, &own_urls[0])?;
     let listen_urls = listen_urls(options);
     let listen = || listeners::open(&Vec::from_iter(&listen_urls), "--listen-peer-urls");
     // These sockets are closed again. Founders that start together would otherwise wait for each other's answers.
     let bind = bind_address(&listen()?, &own_urls[0])?;
-    let start = Start { options, own_urls, bind, certificates, tell };
-    if saved.is_none() {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        folder.create(|new| match (restored, options.initial_cluster_state) {
-            (None, ClusterState::Existing) => start.join(new, &runtime),
-            _ => start.found(new, restored, &runtime),
-        })?;
+    let start = Start { options, is_forced, own_urls, bind, certificates, tell };
+    let replaced = match (restored, saved) {
+        (Some(_), _) => data_dir.create_store(|new| start.found(new, restored))?,
+        (None, Some(saved)) if is_forced => start.force(data_dir, &folder, saved)?,
+        (None, Some(saved)) => start.restart(data_dir, &folder, &saved)?,
+        (None, None) => data_dir.create_store(|new| start.begin(new))?,
+    };
+    if let Some(path) = replaced {
+        tell(&format!("the earlier store is now in {}, which you may delete", path.display()));
     }
+    data_dir.guard()?;
     start.resume(folder, listen()?)
 }
 
@@ -143,23 +152,27 @@ fn bind_address(listeners: &[Listener], own: &Url) -> Result<IpAddr, String> {
     Ok(if ip.is_unspecified() { Ipv6Addr::UNSPECIFIED.into() } else { ip })
 }
 
-fn address_of(url: &Url) -> Result<Address, String> {
+pub(super) fn address_of(url: &Url) -> Result<Address, String> {
     url.address().ok_or_else(|| format!("{url} names no machine that peers could reach"))
 }
 
-fn texts(urls: &[Url]) -> Vec<String> {
+pub(super) fn texts(urls: &[Url]) -> Vec<String> {
     urls.iter().map(Url::to_string).collect()
 }
 
 impl Start<'_> {
-    fn own_config(&self, name: &str) -> Result<MemberConfig, Error> {
+    pub(super) fn own_config(&self, name: &str) -> Result<MemberConfig, Error> {
         let address = address_of(&self.own_urls[0])?;
         let member = MemberConfig::new(name, Some(address.clone()), Some(address));
         Ok(MemberConfig { bind: Some(self.bind), ..member })
     }
 
     /// Returns the first URL of each other member.
-    fn others(&self, own_name: &str, members: &InitialCluster) -> Result<Vec<Url>, Error> {
+    pub(super) fn others(
+        &self,
+        own_name: &str,
+        members: &InitialCluster,
+    ) -> Result<Vec<Url>, Error> {
         let others = members.0.iter().filter(|(name, _)| *name != own_name);
         let urls: Vec<Url> = others.filter_map(|(_, urls)| urls.first().cloned()).collect();
         if let Some(url) = urls.iter().find(|url| url.is_tls != self.own_urls[0].is_tls) {
@@ -173,146 +186,77 @@ impl Start<'_> {
         Ok(urls)
     }
 
-    /// Returns this member's name among the founders, and these.
-    fn founders(&self, restored: Option<&Restored>) -> Result<(String, InitialCluster), Error> {
-        let (name, members) = match restored {
-            Some(restored) => (&restored.name, Some(&restored.members)),
-            None => (&self.options.name, self.options.initial_cluster.as_ref()),
+    /// Returns what the later starts of a new member need.
+    pub(super) fn saved(&self, name: String, others: &[Url]) -> Saved {
+        Saved { name, own_urls: texts(&self.own_urls), urls_of_others: texts(others), ..default() }
+    }
+
+    /// Returns what the operator must do before this member can be in the cluster of these peers.
+    pub(super) fn way_back(&self, others: &[Url]) -> String {
+        let outcast = Outcast {
+            etcd_name: self.options.name.clone(),
+            own_url: self.own_urls[0].clone(),
+            others: others.to_vec(),
+            certificates: self.certificates.clone(),
         };
-        let alone = || InitialCluster([(name.clone(), self.own_urls.clone())].into());
-        let members = members.cloned().unwrap_or_else(alone);
-        match members.0.get(name) {
-            None => Err(format!("--initial-cluster lacks {name:?}, which is the --name of this member").into()),
-            Some(_) if members.0.len() == 1 => Ok((name.clone(), alone())),
-            Some(urls) if urls[0] == self.own_urls[0] => Ok((name.clone(), members)),
-            Some(urls) => Err(format!(
-                "the others will look for {name:?} at {}, but --initial-advertise-peer-urls begins with {}",
-                urls[0], self.own_urls[0]
-            )
-            .into()),
-        }
+        outcast.way_back()
     }
 
-    /// Returns the configuration that all founders arrive at.
-    fn founding_config(
-        &self,
-        token: &str,
-        members: &InitialCluster,
-    ) -> Result<ClusterConfig, Error> {
-        let mut tables = String::new();
-        let mut seed = format!("{token}\n");
-        for (etcd_name, urls) in &members.0 {
-            let name = founder_name(etcd_name);
-            let address = address_of(&urls[0])?;
-            writeln!(seed, "{name} {address}")?;
-            writeln!(tables, "[[member]]\nname = '{name}'\ndata = 'data/{name}'\nbind = '::'")?;
-            writeln!(tables, "leader = '{address}'\nacceptor = '{address}'")?;
-        }
-        // A lone founder can ask nobody whether it has lost its disk. So it never takes the id of an earlier cluster,
-        // whose later members would follow its empty log.
-        let id = if members.0.len() == 1 {
-            ClusterId::draw()?
-        } else {
-            ClusterId::derive(seed.as_bytes())
-        };
-        let text = format!("cluster = 'etcd'\nid = '{id}'\n{tables}[timing]\nresend = 100\n");
-        text.parse()
-            .map_err(|why: synod::ConfigError| format!("the peer URLs: {}", why.what).into())
-    }
-
-    fn found(
-        &self,
-        folder: &Folder,
-        restored: Option<&Restored>,
-        runtime: &Runtime,
-    ) -> Result<(), Error> {
-        let (etcd_name, members) = self.founders(restored)?;
-        let name = founder_name(&etcd_name);
-        let others = self.others(&etcd_name, &members)?;
-        let token = match restored {
-            Some(restored) => format!("restored {:x}", restored.cluster_id),
-            None => format!("token {}", self.options.initial_cluster_token),
-        };
-        let mut config = self.founding_config(&token, &members)?;
-        config.with_member(self.own_config(&name)?).map_err(|why| why.what)?;
-        if let Some(restored) = restored {
-            (self.tell)(&format!("imports {}", restored.database.display()));
-            config.begin_with(folder.path(), AnyStateMachine::new(restored.load()?))?;
-        }
-        for url in &others {
-            match runtime.block_on(ask::identify(url, self.certificates.as_deref())) {
-                Ok(peer) => {
-                    may_found(&name, &config, &peer).map_err(|why| format!("{url} {why}"))?
-                }
-                Err(Failure::Unreachable(_)) => {}
-                Err(why) => (self.tell)(&format!("{url}: {why}")),
-            }
-        }
-        Member::create(&config, folder.path(), &name)?;
-        self.save(folder, &config, name, &others)
-    }
-
-    /// Writes what the later starts of a new member need.
-    fn save(
-        &self,
-        folder: &Folder,
-        config: &ClusterConfig,
-        name: String,
-        others: &[Url],
-    ) -> Result<(), Error> {
-        folder.save_config(config)?;
-        let saved = Saved { name, own_urls: texts(&self.own_urls), urls_of_others: texts(others) };
-        Ok(folder.save(&saved)?)
-    }
-
-    fn join(&self, folder: &Folder, runtime: &Runtime) -> Result<(), Error> {
+    /// Fills the folder of a member that has no store.
+    fn begin(&self, folder: &Folder) -> Result<(), Error> {
         let members = self.options.initial_cluster.clone().unwrap_or_default();
         let mut others = self.others(&self.options.name, &members)?;
         others.retain(|url| !self.own_urls.contains(url));
-        if others.is_empty() {
-            return Err("with --initial-cluster-state existing, --initial-cluster must name a running member".into());
+        match self.options.initial_cluster_state {
+            ClusterState::Existing if others.is_empty() => Err(
+                "with --initial-cluster-state existing, --initial-cluster must name a running member".into(),
+            ),
+            ClusterState::Existing => self.join(folder, &others),
+            ClusterState::New => match self.find_inviter(&others, None) {
+                Some(inviter) => self.join(folder, &[inviter]),
+                None => self.found(folder, None),
+            },
         }
-        let JoinResponse { name, config } = self.ask_to_join(&others, runtime)?;
-        let config: ClusterConfig = config.parse()?;
-        // This checks the name, which becomes a part of paths.
-        let config = config.with_member(self.own_config(&name)?).map_err(|why| why.what)?;
-        Member::join(&config, folder.path(), &name)?;
-        self.save(folder, &config, name, &others)
     }
 
-    fn ask_to_join(&self, others: &[Url], runtime: &Runtime) -> Result<JoinResponse, Error> {
-        let request =
-            JoinRequest { etcd_name: self.options.name.clone(), peer_urls: texts(&self.own_urls) };
-        let deadline = Instant::now() + JOIN_TIMEOUT;
-        let mut told = Vec::new();
-        while Instant::now() < deadline {
-            for url in others {
-                match runtime.block_on(ask::join(url, self.certificates.as_deref(), &request)) {
-                    Ok(response) => return Ok(response),
-                    Err(Failure::Refused(why)) if why.code == NOT_FOUND => {
-                        let own = &self.own_urls[0];
-                        return Err(format!(
-                            "the cluster expects no member at {own}. Say first: etcdctl member add NAME --peer-urls {own}"
-                        )
-                        .into());
-                    }
-                    Err(Failure::Refused(why)) if why.code == PRECONDITION => {
-                        return Err(format!(
-                            "the member at {} has run before, and its data is not here. {ADD_IT_AGAIN}",
-                            self.own_urls[0]
-                        )
-                        .into());
-                    }
-                    Err(why) if !told.contains(url) => {
-                        (self.tell)(&format!("cannot join at {url} yet: {why}"));
-                        told.push(url.clone());
-                    }
-                    Err(_) => {}
-                }
-            }
-            std::thread::sleep(JOIN_INTERVAL);
+    /// Replaces the store if the operator has added this member anew. Returns where the old store is then.
+    fn restart(
+        &self,
+        data_dir: &DataDir,
+        folder: &Folder,
+        saved: &Saved,
+    ) -> Result<Option<PathBuf>, Error> {
+        let claimant: Option<Url> = saved.claimed_by.parse().ok();
+        let known = saved.urls_of_others.iter().filter_map(|url| url.parse().ok());
+        let peers: Vec<Url> = known.chain(claimant.clone()).collect();
+        let own_id = member_id(&folder.load_config()?, &saved.name);
+        if let Some(inviter) = self.find_inviter(&peers, Some(own_id)) {
+            return data_dir.create_store(|new| self.join(new, &[inviter]));
         }
-        Err("no member of --initial-cluster has let this one join: see why above".into())
+        let Some(claimant) = claimant else { return Ok(None) };
+        Err(format!(
+            "this member has founded a store of its own, and the cluster of {claimant} has a member at {}. If that \
+             cluster is gone for good, keep this store with --force-new-cluster. Otherwise the member has lost its \
+             disk. {}",
+            self.own_urls[0],
+            self.way_back(&peers)
+        )
+        .into())
+    }
+
+    /// Makes this member a cluster of one. Returns where the old store is, if that has taken a new one.
+    fn force(
+        &self,
+        data_dir: &DataDir,
+        folder: &Folder,
+        saved: Saved,
+    ) -> Result<Option<PathBuf>, Error> {
+        // People leave the flag in place, and each further start must not cost a compaction.
+        if Member::is_alone(&folder.load_config()?, folder.path(), &saved.name)? {
+            folder.save(&Saved { founding: OF_CLUSTER, claimed_by: String::new(), ..saved })?;
+            return Ok(None);
+        }
+        data_dir.create_store(|new| self.recover(new, folder))
     }
 
     /// Brings the folder up to date with the options that count at each start.
@@ -347,10 +291,17 @@ impl Start<'_> {
         let mut for_node =
             vec![saved.name.clone().into(), "--config".into(), folder.config_file().into()];
         for_node.extend(own.map(OsString::from));
-        let warnings = self.warnings(&listeners);
-        let etcd_name = self.options.name.clone();
-        let peers =
-            Peers { etcd_name, certificates: self.certificates, folder, saved: Mutex::new(saved) };
+        let warnings = self.warnings(&folder, &listeners);
+        let peers = Peers {
+            etcd_name: self.options.name.clone(),
+            certificates: self.certificates,
+            folder,
+            saved: Mutex::new(saved),
+            saving: default(),
+            answers: default(),
+            calls_back: default(),
+            way_back: default(),
+        };
         if let Some(certificates) = &peers.certificates {
             certificates.expect(&peers.urls_of_others());
             certificates.expect(&self.own_urls);
@@ -358,12 +309,12 @@ impl Start<'_> {
         Ok(Prepared { peers, listeners, for_node, warnings })
     }
 
-    fn warnings(&self, listeners: &[Listener]) -> Vec<String> {
+    fn warnings(&self, folder: &Folder, listeners: &[Listener]) -> Vec<String> {
         let own = &self.own_urls[0];
         let mut warnings = Vec::new();
         if let Some(certificates) = &self.certificates {
             warnings.extend(certificates.acceptor.warnings());
-        } else {
+        } else if folder.has_open_key() {
             warnings.push(format!(
                 "peers need no certificate at {own}: whoever can reach that port can read and write all keys, and \
                  users protect nothing there. Take https with --peer-cert-file"
@@ -380,25 +331,5 @@ impl Start<'_> {
             ));
         }
         warnings
-    }
-}
-
-/// Fails if a running peer shows that this member must not found the cluster. The error continues the peer's URL.
-fn may_found(name: &str, config: &ClusterConfig, peer: &Identity) -> Result<(), String> {
-    let name = name.to_owned();
-    if peer.cluster_id != config.id.to_string() {
-        Err("belongs to another cluster. Founders need the same --initial-cluster and --initial-cluster-token. To join \
-             that cluster, say `etcdctl member add`, and start with --initial-cluster-state existing"
-            .into())
-    } else if peer.started.contains(&name)
-        || !(peer.members.is_empty() || peer.members.contains(&name))
-    {
-        Err(format!(
-            "remembers that this member has run before, and its data is not here. {ADD_IT_AGAIN}"
-        ))
-    } else if peer.begins != config.begins.map(|digest| digest.to_string()).unwrap_or_default() {
-        Err("has begun with other data: restore the same snapshot for all founders".into())
-    } else {
-        Ok(())
     }
 }

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use synod::MemberConfig;
 
-use crate::peers::folder::Folder;
+use crate::data_dir::{has_store, is_imported};
+use crate::database::restored::Restored;
 
 const IMPORT: &str = "synod-etcd cannot read it, and would serve another store";
 
@@ -20,16 +21,6 @@ pub struct Named {
     /// The flag or the variable.
     pub label: String,
     pub path: PathBuf,
-}
-
-/// Returns the file of the cluster of one in this folder.
-pub fn config_of_one(folder: &Path) -> PathBuf {
-    folder.join("etcd").join("cluster.toml")
-}
-
-/// Returns true if a member has been started in this folder without a command.
-fn has_store(folder: &Path) -> bool {
-    config_of_one(folder).exists() || Folder::within(folder).exists()
 }
 
 fn has_journals(folder: &Path) -> bool {
@@ -50,20 +41,27 @@ fn has_data_of_etcd(folder: &Path) -> bool {
         || has_log_of_etcd(&folder.join("wal"))
 }
 
-/// Checks the folder of a member itself. A member that has run there goes on, with a warning.
-fn check_own(folder: &Path, has_run: bool, option: &str) -> Result<Option<String>, String> {
+/// Checks the folder of a member itself.
+fn check_own(folder: &Path, has_run: bool, option: &str) -> Result<(), String> {
     let shown = folder.display();
-    if !has_data_of_etcd(folder) {
-        Ok(None)
-    } else if has_run {
-        Ok(Some(format!(
-            "{shown} also has the data of etcd, which is not served. etcd would serve that old state"
-        )))
-    } else {
-        Err(format!(
+    if !has_run && has_data_of_etcd(folder) {
+        return Err(format!(
             "{shown} has the data of etcd: {IMPORT}. Take another folder with {option}, and {WAYS_IN}"
-        ))
+        ));
     }
+    if has_run && folder.join("member/snap/db").is_file() && !is_imported(folder) {
+        return Err(two_stores(folder, &folder.join("member")));
+    }
+    Ok(())
+}
+
+fn two_stores(own: &Path, of_etcd: &Path) -> String {
+    let own = own.display();
+    let of_etcd = of_etcd.display();
+    format!(
+        "{own} has a store of synod-etcd, and {of_etcd} has another one of etcd. To go on with the first, move \
+         {of_etcd} away. For the second, {WAYS_IN}"
+    )
 }
 
 fn check_named(Named { label, path }: &Named) -> Result<(), String> {
@@ -76,13 +74,13 @@ fn check_named(Named { label, path }: &Named) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks the folders of a start without a command, and returns a warning if there is one. `default_of_etcd` is the
-/// folder that etcd would take, if the options name none.
+/// Checks the folders of a start without a command. `default_of_etcd` is the folder that etcd would take, if the options
+/// name none.
 pub fn check_alone(
     folder: &Path,
     default_of_etcd: Option<&Path>,
     wal_dir: Option<&Named>,
-) -> Result<Option<String>, String> {
+) -> Result<(), String> {
     let has_run = has_store(folder);
     if !has_run {
         if has_journals(folder) || folder.join("cluster.toml").exists() {
@@ -94,9 +92,14 @@ pub fn check_alone(
         }
         wal_dir.map(check_named).transpose()?;
     }
-    let own = check_own(folder, has_run, "--data-dir")?;
-    let default = default_of_etcd.map(|folder| check_own(folder, has_run, "--data-dir"));
-    Ok(own.or(default.transpose()?.flatten()))
+    check_own(folder, has_run, "--data-dir")?;
+    match default_of_etcd {
+        Some(default) if !has_run => check_own(default, false, "--data-dir"),
+        Some(default) if Restored::find(default, None).is_some() => {
+            Err(two_stores(folder, default))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Refuses to found a store in the folder that a configuration file names, if the folder that it overrules has one.
@@ -112,8 +115,8 @@ pub fn check_overruled(overruled: &Path, named: &Path, option: &str) -> Result<(
     Ok(())
 }
 
-/// Checks the folders of a member under `node`, and returns a warning if there is one.
-pub fn check_node(member: &MemberConfig, named: &[&Named]) -> Result<Option<String>, String> {
+/// Checks the folders of a member under `node`.
+pub fn check_node(member: &MemberConfig, named: &[&Named]) -> Result<(), String> {
     for folder in named {
         // A path that does not exist has no data.
         let Ok(path) = folder.path.canonicalize() else { continue };

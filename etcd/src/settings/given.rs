@@ -62,7 +62,8 @@ impl Given {
     }
 }
 
-/// Splits arguments into etcd's flags and all others. As in Go, a flag has one dash or two.
+/// Splits arguments into etcd's flags and all others. As in Go, a flag has one dash or two, and of several with the
+/// same name only the last counts.
 pub fn flags(arguments: Vec<OsString>) -> Result<(Vec<Given>, Vec<OsString>), String> {
     some_flags(arguments, |_| true)
 }
@@ -72,7 +73,7 @@ pub fn some_flags(
     arguments: Vec<OsString>,
     is_wanted: fn(&Entry) -> bool,
 ) -> Result<(Vec<Given>, Vec<OsString>), String> {
-    let mut flags = Vec::new();
+    let mut flags: Vec<Given> = Vec::new();
     let mut others = Vec::new();
     let mut arguments = arguments.into_iter().peekable();
     while let Some(argument) = arguments.next() {
@@ -97,12 +98,15 @@ pub fn some_flags(
                 .next_if(|next| !next.as_bytes().starts_with(b"--") && flag(next).is_none())
                 .ok_or_else(missing)?,
         };
-        // synod has an option of this name too, whose value is an address.
-        if entry.name == "metrics" && value != "basic" && value != "extensive" {
-            others.extend(["--metrics".into(), value]);
-        } else {
-            flags.push(Given { group, entry, origin: Origin::Flag, value });
-        }
+        let given = Given { group, entry, origin: Origin::Flag, value };
+        flags.retain(|earlier| earlier.name() != given.name());
+        flags.push(given);
+    }
+    // synod has an option of this name too, whose value is an address.
+    let is_address =
+        |it: &mut Given| it.name() == "metrics" && it.value != "basic" && it.value != "extensive";
+    for Given { value, .. } in flags.extract_if(.., is_address) {
+        others.splice(..0, ["--metrics".into(), value]);
     }
     Ok((flags, others))
 }

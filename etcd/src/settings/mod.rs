@@ -17,13 +17,12 @@ use clap::{Args, FromArgMatches};
 use synod::MemberConfig;
 
 use self::folders::Named;
-pub use self::folders::config_of_one;
 use self::given::{Given, Variables};
 use self::table::Rule;
 use crate::Error;
+use crate::data_dir::{self, config_of_one, store_with_peers};
 use crate::database::restored::Restored;
 use crate::options::Options;
-use crate::peers::folder::Folder;
 use crate::peers::options::PeerOptions;
 
 const SEVERAL_MEMBERS: &str = "the folder has a cluster of one that was founded without peer URLs, so each member would \
@@ -193,12 +192,15 @@ impl Settings {
                 self.initial_cluster = Some((label, names.map(str::to_owned).collect()));
             }
             _ if option.entry.is_met_anyway(&value) => {}
+            Rule::Force if self.mode != Mode::Node => self.pass_on(option.name(), &option.value),
             Rule::ClusterState if self.mode == Mode::Alone => {
                 return Err(format!("{label} tells of other members: {SEVERAL_MEMBERS}"));
             }
             Rule::Discovery if self.mode == Mode::Node => self.warn(&option, reason),
             Rule::Peer | Rule::ClusterState | Rule::Warn => self.warn(&option, reason),
-            Rule::Discovery | Rule::Refuse => return Err(format!("{label} is refused: {reason}")),
+            Rule::Discovery | Rule::Force | Rule::Refuse => {
+                return Err(format!("{label} is refused: {reason}"));
+            }
         }
         Ok(())
     }
@@ -269,14 +271,15 @@ impl Settings {
             .data_dir
             .as_ref()
             .map_or_else(|| default_of_etcd(name.as_ref()), |it| it.path.clone());
-        self.warn_of_other_config(&folder, &Folder::within(&folder).config_file());
-        if !Folder::within(&folder).exists()
-            && let Some(restored) =
-                Restored::find(&folder, self.wal_dir.as_ref().map(|it| &*it.path))
-        {
-            return Ok((folder, Some(restored)));
+        self.warn_of_other_config(&folder, &store_with_peers(&folder).config_file());
+        // Beside a store that has never had the guard, etcd's files may have lain unused for months.
+        let is_new = !data_dir::has_store(&folder)
+            || (data_dir::is_store_guarded(&folder) && !data_dir::is_imported(&folder));
+        let restored = Restored::find(&folder, self.wal_dir.as_ref().map(|it| &*it.path));
+        if is_new && restored.is_some() {
+            return Ok((folder, restored));
         }
-        self.warnings.extend(folders::check_alone(&folder, None, self.wal_dir.as_ref())?);
+        folders::check_alone(&folder, None, self.wal_dir.as_ref())?;
         Ok((folder, None))
     }
 
@@ -289,7 +292,7 @@ impl Settings {
         let default_of_etcd =
             default_of_etcd(self.name.as_ref().map_or("default".as_ref(), |name| &name.value));
         let default_of_etcd = self.data_dir.is_none().then_some(&*default_of_etcd);
-        self.warnings.extend(folders::check_alone(folder, default_of_etcd, self.wal_dir.as_ref())?);
+        folders::check_alone(folder, default_of_etcd, self.wal_dir.as_ref())?;
         self.warn_of_other_config(folder, &config_of_one(folder));
         Ok(())
     }
@@ -321,7 +324,7 @@ impl Settings {
         }
         if self.mode == Mode::Node {
             let named: Vec<&Named> = self.data_dir.iter().chain(&self.wal_dir).collect();
-            self.warnings.extend(folders::check_node(member, &named)?);
+            folders::check_node(member, &named)?;
         }
         if member.leader.is_none() && !self.for_clients.is_empty() {
             self.warnings.push(format!(
@@ -333,19 +336,22 @@ impl Settings {
     }
 }
 
-/// Decides how a member without a command starts. One that has run goes on as it has begun.
+/// Decides how a member without a command starts. One that has run goes on as it has begun, until a snapshot is restored
+/// into its folder.
 fn mode_for(options: &[Given]) -> Mode {
-    let value = |name| options.iter().rfind(|option| option.name() == name).map(|it| &*it.value);
-    let data_dir = value("data-dir").map(Path::new);
-    if config_of_one(data_dir.unwrap_or(DEFAULT_DATA_DIR.as_ref())).exists() {
+    let value = |name| options.iter().find(|option| option.name() == name).map(|it| &*it.value);
+    let is_restored = |folder| Restored::find(folder, value("wal-dir").map(Path::new)).is_some();
+    let named = value("data-dir").map(Path::new);
+    let without_peers = named.unwrap_or(DEFAULT_DATA_DIR.as_ref());
+    if config_of_one(without_peers).exists() && !is_restored(without_peers) {
         return Mode::Alone;
     }
     let default = default_of_etcd(value("name").unwrap_or("default".as_ref()));
-    let data_dir = data_dir.unwrap_or(&default);
+    let with_peers = named.unwrap_or(&default);
     let has_peers = OF_PEERS.into_iter().any(|name| value(name).is_some())
         || value("initial-cluster-state").is_some_and(|state| state != "new")
-        || Folder::within(data_dir).exists()
-        || Restored::find(data_dir, value("wal-dir").map(Path::new)).is_some();
+        || data_dir::has_store_with_peers(with_peers)
+        || is_restored(with_peers);
     if has_peers { Mode::Peer } else { Mode::Alone }
 }
 

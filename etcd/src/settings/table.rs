@@ -32,6 +32,8 @@ pub enum Rule {
     ClusterState,
     /// It tells of other members in a way that is not supported. Only `node` starts with it, and warns.
     Discovery,
+    /// Without a command it is obeyed, and `node` refuses it.
+    Force,
     Warn,
     Refuse,
 }
@@ -233,7 +235,7 @@ pub const TABLE: &[Group] = &[
         ],
     },
     Group {
-        rule: Rule::Warn,
+        rule: Rule::Force,
         reason: "`synod-etcd recover` creates a new cluster from the disk of one member",
         entries: &[switch("force-new-cluster", false)],
     },

@@ -385,6 +385,9 @@ impl StateMachine for Store {
             // Clients may have seen changes that the backup lacks. A compaction makes their watchers list again.
             self.keys.compacted = revision;
             self.plan_sweep(self.meta.time);
+            // Only the state of a new cluster is raised, which must not wait for members that the old one has added.
+            self.meta.plans.clear();
+            self.meta.members.clear();
         }
         Some(self.keys.revision as u64)
     }

@@ -21,7 +21,7 @@ use crate::decoders::rounds;
 use crate::store::Log;
 
 fn save(store: &Store) -> Vec<u8> {
-    let messages = database::save(store, Origin { member_id: 1, index: 1 });
+    let messages = database::save(store, Origin { member_id: 1, index: 1, may_be_stale: false });
     messages.map(|message| message.blob).collect::<Vec<_>>().concat()
 }
 

@@ -10,6 +10,7 @@ mod connections;
 mod database;
 mod decoders;
 mod deletions;
+mod disasters;
 mod health;
 mod import;
 mod large;

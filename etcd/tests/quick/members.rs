@@ -66,7 +66,7 @@ async fn a_cluster_of_one_grows_and_shrinks_in_etcds_order() {
 
     cluster.run_among(1, &[0, 1], &[EXISTING]);
     assert_eq!(cluster.exit_code(1).await, Some(2));
-    assert!(cluster.log(1).contains("Say first: etcdctl member add"));
+    assert!(cluster.log(1).contains("the cluster expects no member at"));
 
     let add = |n, is_learner| MemberAddRequest { peer_urls: vec![cluster.peer_url(n)], is_learner };
     let (second, third) = (add(1, true), add(2, false));
@@ -156,14 +156,14 @@ async fn two_join_at_once_and_a_removed_one_does_not_return_with_its_old_data() 
     cluster.kill(2);
     let old = MemberId { id: added.member.unwrap().id };
     eventually("a removal", async || etcd.remove_member(old.clone()).await.ok()).await;
-    etcd.add_member(third).await.unwrap();
     cluster.run(2, &[EXISTING]);
     assert_eq!(cluster.exit_code(2).await, Some(4));
-    cluster.wipe(2);
+    etcd.add_member(third).await.unwrap();
     cluster.run(2, &[EXISTING]);
     eventually("three voters again", are_all_voters).await;
     let status = cluster.client(2).await.status().await.unwrap();
     assert_ne!(status.header.unwrap().member_id, old.id);
+    assert!(cluster.data_dir(2).join("synod.old-1").is_dir());
 }
 
 #[tokio::test]

@@ -49,6 +49,11 @@ fn restore(cluster: &Cluster, n: usize, records: &[Vec<u8>], snapshot: &[u8]) {
     }
 }
 
+/// Restores a snapshot into the folder of the first member, for a cluster of one.
+pub fn restore_alone(cluster: &Cluster, snapshot: &[u8]) {
+    restore(cluster, 0, &records(&[cluster.peer_url(0)], 0), snapshot);
+}
+
 #[tokio::test]
 async fn founders_import_the_same_snapshot_once_and_refuse_any_other() {
     let source = Cluster::start(1, &[]).await;
@@ -80,8 +85,7 @@ async fn founders_import_the_same_snapshot_once_and_refuse_any_other() {
     assert_eq!(revision(&written.header), 3);
     cluster.run_among(1, &[], &[]);
     assert_eq!(cluster.client(1).await.range(get_all()).await.unwrap().count, 2);
-    assert!(cluster.log(1).contains("etcd would serve that old state"));
-    let database = fs::read(cluster.data_dir(1).join("member/snap/db")).unwrap();
+    let database = fs::read(cluster.data_dir(1).join("member.old-1/snap/db")).unwrap();
     assert!(database == snapshot[..snapshot.len() - 32], "etcd's files have changed");
 }
 
@@ -96,7 +100,7 @@ async fn a_restored_member_with_users_grows_into_a_cluster() {
     let snapshot = etcd.enable_users().await.snapshot().await.unwrap();
 
     let mut cluster = Cluster::empty(2, &[]).for_peers();
-    restore(&cluster, 0, &records(&[cluster.peer_url(0)], 0), &snapshot);
+    restore_alone(&cluster, &snapshot);
     cluster.run_among(0, &[], &[]);
     let anonymous = cluster.client(0).await;
     let root = anonymous.log_in("root").await.unwrap();

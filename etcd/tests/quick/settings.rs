@@ -201,7 +201,7 @@ fn no_spelling_gets_past_a_refusal() {
         ("-initial-cluster a=http://a:1,b=http://b:1", "Take another --data-dir"),
         ("ETCD_NAME=b ETCD_INITIAL_CLUSTER=a=http://a:1", "names other members"),
         ("ETCD_INITIAL_CLUSTER=\"a=http://a:1,b=http://b:1\"", "names other members"),
-        ("--initial-cluster-state existing --initial-cluster-state new", "other members"),
+        ("--initial-cluster-state new --initial-cluster-state existing", "other members"),
         ("--name --discovery=http://a:1", "--name needs a value"),
         ("--name -discovery http://a:1", "--name needs a value"),
         ("--cors", "--cors needs a value"),
@@ -217,10 +217,29 @@ fn no_spelling_gets_past_a_refusal() {
 }
 
 #[test]
+fn the_last_of_repeated_flags_counts() {
+    for (first, last) in [
+        ("--listen-client-urls http://a:1", "-listen-client-urls=http://b:1"),
+        ("--listen-metrics-urls http://a:1", "--listen-metrics-urls="),
+        ("--max-txn-ops 1", "--max-txn-ops 2"),
+        ("--data-dir a", "--data-dir b"),
+        ("--metrics 9101", "--metrics basic"),
+        ("--metrics 9101", "--metrics 9102"),
+        ("--force-new-cluster", "--force-new-cluster=false"),
+        ("--watch-progress-notify-interval 1s", "--experimental-watch-progress-notify-interval 2s"),
+    ] {
+        let both = start(Mode::Alone, &format!("{first} {last}")).unwrap();
+        assert_eq!(both.effect, start(Mode::Alone, last).unwrap().effect, "{first} {last}");
+    }
+    let line = "--listen-peer-urls http://a:1 --listen-peer-urls http://b:1";
+    assert_eq!(read(Mode::Peer, line).unwrap().peer_options().unwrap().listen_peer_urls.len(), 1);
+}
+
+#[test]
 fn synods_own_arguments_pass() {
     let line = "n1 --metrics 9101 --name n1 --config f --log-format console --join --data d -- --v";
     let others = read(Mode::Node, line).unwrap().others.join(" ".as_ref());
-    assert_eq!(others, "--log-format=text n1 --metrics 9101 --config f --join --data d -- --v");
+    assert_eq!(others, "--log-format=text --metrics 9101 n1 --config f --join --data d -- --v");
 }
 
 #[test]
@@ -312,13 +331,13 @@ fn no_new_store_is_served_in_the_place_of_etcds() {
     alone_in(empty, &format!("{name} --data-dir x")).unwrap();
     assert_eq!(alone_in(empty, "--data-dir x"), Ok(vec![]));
 
-    // A store that exists goes on.
+    // Nobody can tell which of two stores is meant.
     let both = folder_with("member/snap/db");
     add(&both, "etcd/cluster.toml");
     add(&both, "leader/identity");
     let line = format!("--data-dir {}", both.path().display());
-    for warnings in [alone_in(both.path(), &line), node_in(both.path(), &line)] {
-        assert!(warnings.unwrap().last().unwrap().contains("also has the data of etcd"));
+    for result in [alone_in(both.path(), &line), node_in(both.path(), &line)] {
+        assert!(result.unwrap_err().contains("has another one of etcd"));
     }
 }
 
