@@ -48,6 +48,23 @@ impl Machine {
     }
 }
 
+/// The name under which an embedder's state machine takes part if it has none of its own.
+pub(crate) const UNNAMED: &str = "unnamed";
+
+/// Returns the name under which a state machine takes part in a cluster whose file names the machine `of_file`.
+///
+/// Only the machines of this crate may go by that name. Otherwise `synod node` would join an embedder's members, and
+/// apply their commands to a key-value store.
+pub(crate) fn name_of<'a>(machine: &AnyStateMachine, of_file: &'a str) -> &'a str {
+    let is_of_crate = machine.as_any().is::<kv::KvStore>() || machine.as_any().is::<Ledger>();
+    machine.name().unwrap_or(if is_of_crate { of_file } else { UNNAMED })
+}
+
+/// Returns true if the cluster's file can name a machine so.
+pub(crate) fn is_built_in(name: &str) -> bool {
+    [Machine::Kv, Machine::Ledger].iter().any(|machine| machine.to_string() == name)
+}
+
 /// Encodes plain data, which cannot fail because all types used here have an encoding.
 fn encode(value: &(impl Serialize + ?Sized)) -> Vec<u8> {
     codec::to_vec(value, usize::MAX).unwrap_or_default()

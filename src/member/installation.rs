@@ -26,6 +26,7 @@ use crate::host::relays::Relays;
 use crate::host::snapshots::Snapshots;
 use crate::host::submitter::Submitter;
 use crate::host::submitter::clock_file::ClockFile;
+use crate::machine::UNNAMED;
 use crate::membership::identity::{ClusterIdentity, StateDigest};
 use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
 use crate::paxos::{AnyStateMachine, DiskId, Node, Record, Saving};
@@ -274,9 +275,9 @@ impl<'a> Installation<'a> {
 
     /// The name under which this state machine takes part.
     fn name_of(&self, machine: &AnyStateMachine) -> Result<&str, MemberError> {
-        let name = machine.name().unwrap_or(&self.cluster.machine);
+        let name = crate::machine::name_of(machine, &self.cluster.machine);
         check_name(name, "a state machine").map_err(MemberError::Unknown)?;
-        if machine.version() > 0 && name == self.cluster.machine {
+        if machine.version() > 0 && [UNNAMED, &self.cluster.machine].contains(&name) {
             let words = format!(
                 "a state machine with versions needs a name of its own, and not {name}: a member that runs \
                  {name} may know no versions"

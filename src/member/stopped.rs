@@ -9,6 +9,7 @@ use crate::config::{BEGINS, ClusterConfig};
 use crate::env::Environment;
 use crate::env::folder::Folder;
 use crate::host::divergence::Divergence;
+use crate::machine::name_of;
 use crate::membership::Membership;
 use crate::membership::identity::ClusterIdentity;
 use crate::membership::party::{ROLE_KINDS, RoleKind};
@@ -81,7 +82,7 @@ impl StoppedMember {
                 io::ErrorKind::WouldBlock => MemberError::InUse { path: path.clone() },
                 _ => MemberError::Folder { path: path.clone(), source },
             })?;
-            check_machine(&*folder, machine.name().unwrap_or(&cluster.machine))
+            check_machine(&*folder, name_of(machine, &cluster.machine))
                 .map_err(|source| MemberError::Peers { path, source })?;
             Ok(folder)
         };

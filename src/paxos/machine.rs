@@ -232,7 +232,7 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
 
     /// The name of the state machine: up to 32 letters, digits, `-` and `_`. Members take part
     /// together only if their state machines have the same name. Without a name of its own, a state
-    /// machine has the name in the cluster's file, such as `kv`.
+    /// machine is called `unnamed`, which tells it only from the machines of this crate.
     fn name() -> Option<&'static str> {
         None
     }

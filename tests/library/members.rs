@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::common::{Cluster, Temporary, alone, three_members};
-use super::machines::{Bank, Diary, Touchy};
+use super::machines::{Bank, Diary, Touchy, WELL};
 use crate::client::change::Change;
 use crate::client::driver::ClientError;
 use crate::client::health::judge;
@@ -233,6 +233,21 @@ fn members_with_different_machines_never_take_part_together() {
     let refused = Member::start(&cluster.config, &cluster.folder, "n3", &kv).unwrap_err();
     let words = "with the state machine bank, and this program runs kv";
     assert!(refused.to_string().contains(words), "{refused}");
+}
+
+/// `synod init` tells to start `synod node`, which would apply an embedder's commands to a key-value store.
+#[test]
+fn a_machine_without_a_name_is_not_taken_for_the_key_value_store() {
+    let mut cluster = Cluster::start("unnamed", WELL);
+    wait_for_finding(&cluster, "3 of 3 acceptors answer");
+    drop(cluster.members.pop());
+    let start = |machine| Member::start(&cluster.config, &cluster.folder, "n3", &machine);
+    let refused = start(AnyStateMachine::new(KvStore::default())).unwrap_err().to_string();
+    assert!(refused.contains("state machine unnamed, and this program runs kv"), "{refused}");
+
+    // It may still get a name, and then waits for a quorum of that name.
+    let _named = start(AnyStateMachine::new(Bank::default())).unwrap();
+    wait_for_finding(&cluster, "runs the state machine unnamed, and not bank");
 }
 
 /// Stops all members. Returns the commands that each leader has applied, in order.

@@ -150,5 +150,5 @@ fn a_machine_with_versions_needs_a_name() {
     Member::create(&config, &folder, "n1").unwrap();
     let machine = AnyStateMachine::new(Nameless);
     let refused = Member::start(&config, &folder, "n1", &machine).unwrap_err().to_string();
-    assert!(refused.contains("needs a name of its own, and not kv"), "{refused}");
+    assert!(refused.contains("needs a name of its own, and not unnamed"), "{refused}");
 }

@@ -26,6 +26,7 @@ use super::identity::{
     BadText, Bound, JournalId, Label, MAX_TEXT, PEERS as FILE, bind_if_unbound, seal, unseal,
 };
 use crate::env::folder::Folder;
+use crate::machine::{UNNAMED, is_built_in};
 use crate::membership::identity::ClusterIdentity;
 
 #[derive(Debug, Error)]
@@ -154,7 +155,8 @@ impl Peers {
     }
 
     /// Sets the name of the state machine that the role's member runs. If the member has taken part with the name in
-    /// the configuration file, its state machine may still get a name of its own. That name never changes.
+    /// the configuration file, or as [`UNNAMED`], its state machine may still get a name of its own. That name
+    /// never changes.
     pub fn with_machine(self, machine: &str) -> Result<Self, PeersError> {
         self.known.admits(machine)?;
         Ok(Peers { machine: machine.to_owned(), ..self })
@@ -267,6 +269,9 @@ impl Peers {
 
 impl Known {
     fn admits(&self, machine: &str) -> Result<(), PeersError> {
+        if self.machine.as_deref() == Some(UNNAMED) && !is_built_in(machine) {
+            return Ok(());
+        }
         match self.machine.clone().filter(|found| found != machine) {
             Some(found) => Err(PeersError::OtherMachine { found, running: machine.to_owned() }),
             None => Ok(()),
