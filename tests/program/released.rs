@@ -79,7 +79,6 @@ variants! {
     End<()>: Stopped, Source, Turn, Panicked, Thread;
     Found: Up, Stranger, Silence;
     HealthState: Healthy, Degraded, Down, Inconsistent;
-    HostError: Journal, Broken, Lost { member, peer }, WentBack { member, peer, remembered, found };
     KvCommand: Get { key }, Put { key, value }, Delete { key }, CompareAndSet { key, expected, value }, List { prefix,
         after, limit };
     KvReply: Value, Replaced, Differs, NoCommand, Keys { keys, more };
