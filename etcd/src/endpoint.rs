@@ -104,10 +104,10 @@ impl Endpoint {
             urls = self.options.advertise_client_urls;
         }
         let urls = urls.iter().map(ListenUrl::to_string).collect();
-        let events = member.events().clone();
+        let events = member.subscribe();
         let listener = Arc::clone(&front);
         thread::Builder::new().name("etcd-events".into()).spawn(move || {
-            for event in events.iter() {
+            for event in events {
                 listener.on_event(event);
             }
         })?;
