@@ -55,7 +55,7 @@ Examples:
   synod-etcd init three
   synod-etcd node n2 --config three/cluster.toml --listen-client-urls http://127.0.0.1:22379")]
 struct Alone {
-    /// Where the member keeps its data; with peer URLs, the default is NAME.etcd. The variable is ETCD_DATA_DIR
+    /// Where the member keeps its data; with --name or peer URLs, the default is NAME.etcd. The variable is ETCD_DATA_DIR
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA_DIR)]
     data_dir: PathBuf,
     /// Become a cluster of one, with the data of this member, after most others are lost. The variable is

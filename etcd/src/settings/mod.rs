@@ -17,7 +17,7 @@ use clap::{Args, FromArgMatches};
 use synod::MemberConfig;
 
 use self::folders::Named;
-use self::given::{Given, Variables};
+use self::given::{Given, Origin, Variables};
 use self::table::Rule;
 use crate::Error;
 use crate::data_dir::{self, config_of_one, store_with_peers};
@@ -105,6 +105,9 @@ impl Settings {
         if let Some(place) = options.iter().rposition(|it| it.group.rule == Rule::ConfigFile) {
             let file = options.remove(place);
             options = settings.read_file(&file, &options)?;
+        }
+        if mode.is_none() {
+            options.extend(folder_of_name(&options)?);
         }
         settings.mode = mode.unwrap_or_else(|| mode_for(&options));
         let mut refusals = Vec::new();
@@ -334,6 +337,32 @@ impl Settings {
         }
         Ok(self.warnings)
     }
+}
+
+/// Returns `--data-dir` with etcd's default, if the options name a member and no folder. Members with different names would
+/// otherwise serve each other's store.
+fn folder_of_name(options: &[Given]) -> Result<Option<Given>, String> {
+    let find = |name| options.iter().find(|option| option.name() == name);
+    let Some(name) = find("name").filter(|name| name.value != "default") else { return Ok(None) };
+    if find("data-dir").is_some() {
+        return Ok(None);
+    }
+    let folder = default_of_etcd(&name.value);
+    if data_dir::has_store(DEFAULT_DATA_DIR.as_ref()) && !data_dir::has_store(&folder) {
+        return Err(format!(
+            "{DEFAULT_DATA_DIR} has a store, which may be that of another {}. To serve it, add --data-dir \
+             {DEFAULT_DATA_DIR}. For a new store, add --data-dir {}",
+            name.label(),
+            folder.display()
+        ));
+    }
+    let entry = table::entries().find(|(group, _)| group.rule == Rule::DataDir);
+    Ok(entry.map(|(group, entry)| Given {
+        group,
+        entry,
+        origin: Origin::Flag,
+        value: folder.into(),
+    }))
 }
 
 /// Decides how a member without a command starts. One that has run goes on as it has begun, until a snapshot is restored

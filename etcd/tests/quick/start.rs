@@ -11,6 +11,7 @@ use synod_etcd::listeners::ipv6_twin;
 use synod_etcd::url::Url;
 
 use crate::common::cluster::*;
+use crate::common::{get_all, put};
 use crate::services::http;
 
 /// Starts the program with these variables and arguments, which `env` tells apart.
@@ -44,7 +45,7 @@ async fn the_environment_of_three_members_stops_a_cluster_of_one_and_is_named_un
     );
     spawn(&mut cluster, "", &format!("--listen-client-urls {url}"));
     cluster.client(0).await;
-    spawn(&mut cluster, &variables, "");
+    spawn(&mut cluster, &variables, "--data-dir default.synod");
     let refusal = cluster.log_with(0, "Take another --data-dir").await;
     assert!(refusal.contains("ETCD_INITIAL_CLUSTER"), "{refusal}");
     assert!(!cluster.path("a.etcd").exists());
@@ -62,6 +63,22 @@ async fn the_environment_of_three_members_stops_a_cluster_of_one_and_is_named_un
         assert_eq!(line.expect(name)["level"], "WARN");
     }
     assert!(!log.contains("ready for clients"), "the level is obeyed: {log}");
+}
+
+#[tokio::test]
+async fn no_member_serves_the_store_of_another_name() {
+    let mut cluster = Cluster::empty(1, &[]);
+    let url = cluster.url(0);
+    for name in ["a", "b", "default"] {
+        spawn(&mut cluster, "", &format!("--name {name} --listen-client-urls {url}"));
+        let etcd = cluster.client(0).await;
+        assert_eq!(etcd.range(get_all()).await.unwrap().count, 0, "{name}");
+        etcd.put(put("key", name)).await.unwrap();
+    }
+    cluster.kill(0);
+    fs::remove_file(cluster.path("0.log")).unwrap();
+    let refusal = refusal_of(&mut cluster, "", "--name c").await;
+    assert!(refusal.contains("add --data-dir default.synod"), "{refusal}");
 }
 
 #[tokio::test]
