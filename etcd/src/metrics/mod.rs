@@ -147,7 +147,8 @@ impl Metrics {
 
     /// Returns true if this member's store differs from another's, and no majority shares it.
     pub fn state_differs(&self) -> bool {
-        self.member.state_differs()
+        let samples = self.member.read();
+        samples.iter().any(|sample| sample.name() == "synod_state_differs" && sample.value() == 1.0)
     }
 
     pub fn render(&self, standing: &Standing<'_>) -> String {
