@@ -12,8 +12,10 @@ pub enum Remedy {
     Rejoin,
     /// Give a new disk to the member that the message names.
     ReplaceDisk,
-    /// Start a member that is being added, or let the cluster add one that has started.
+    /// Start a member that is being added, where it reaches the others.
     CompleteJoin,
+    /// Let the cluster add this member, which has started. The words follow "It waits for".
+    AwaitAddition,
     /// Get a new cluster going, whose founders wait for each other.
     CompleteFounding,
     /// Go on although too few members answer.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use thiserror::Error;
 
-use crate::advice::listen_everywhere;
+use crate::advice::{self, Remedy, listen_everywhere};
 use crate::config::Address;
 use crate::paxos::{MembersError, Outdated};
 use crate::storage::journal::disk::{JournalError, advice};
@@ -42,7 +42,10 @@ pub enum MemberError {
     /// The member's own host name cannot be resolved.
     #[error(
         "{address} is where this member is, and cannot be resolved: {source}; mend the name, or {advice}",
-        advice = listen_everywhere()
+        advice = advice::advice(
+            Remedy::ListenEverywhere,
+            "say bind = \"0.0.0.0\" beside it in the file, so that it listens everywhere"
+        )
     )]
     Resolve {
         /// The configured address, with the host name that cannot be resolved.

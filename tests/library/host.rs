@@ -727,7 +727,12 @@ fn a_handshake_is_durable_before_it_is_answered_once() {
     // A role that comes with another journal, or with an older copy, gets an answer that says so. The acceptor does not
     // remember that journal.
     acceptor.hear(9, &Handshake { journal: JournalId(2), ..confirms.clone() }).unwrap();
-    assert_eq!(acceptor.answer().1.remembers, known(5));
+    let (to, refusal) = acceptor.answer();
+    assert_eq!(
+        (to, refusal.remembers),
+        (Party::Client, known(5)),
+        "it goes to the caller's address"
+    );
     acceptor.hear(4, &Handshake { incarnation: 12, ..confirms }).unwrap();
     assert_eq!(acceptor.answer().1.remembers, known(5));
 }

@@ -27,7 +27,7 @@ use crate::paxos::{
 use crate::storage::journal::{Journal, MemoryJournal};
 use crate::wire::datagram::Datagram;
 use crate::wire::me::Me;
-use crate::wire::{BUNDLE, Frame, Framed, Header, open};
+use crate::wire::{BUNDLE, Frame, Framed, Header, Kind, open};
 
 pub(super) const LEADER: Party = Party::Leader(LeaderId(0));
 pub(super) const ACCEPTOR: Party = Party::Acceptor(AcceptorId(0));
@@ -54,7 +54,10 @@ impl Transport for Wire {
     }
 
     fn send(&self, to: Id, frame: &[u8]) -> io::Result<()> {
-        assert_eq!(open(frame).unwrap().header.to, Party::of(to));
+        let opened = open(frame).unwrap();
+        // A refusal goes to the address that has called, which has the id of a client.
+        let is_refusal = opened.kind == Kind::Handshake && Party::of(to) == Party::Client;
+        assert!(is_refusal || opened.header.to == Party::of(to), "{:?}", opened.header);
         self.sent.lock().unwrap().push((Party::of(to), frame.to_vec()));
         Ok(())
     }

@@ -131,7 +131,8 @@ fn is_greeting(datagram: &[u8]) -> bool {
 
 #[test]
 fn an_address_that_only_the_operator_reaches_is_refused() {
-    let (cluster, log) = (Cluster::new("unreached"), Log::new());
+    // The router tells a tool from a member by what it can read.
+    let (cluster, log) = (Cluster::new("unreached").with_readable_keys(), Log::new());
     let (mut members, inside) = (cluster.start(&log), places());
     all_take_part(&cluster);
     members.pop();

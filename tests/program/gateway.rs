@@ -260,7 +260,7 @@ fn commands_are_answered_where_ipv6_is_switched_off() {
         return eprintln!("skipped, as this machine gives no network namespace with IPv6");
     }
     let ask = r#"
-        exec 4< <(exec "$0" gateway --timeout 0.1 "$@" 2>&1)
+        exec 4< <(exec "$0" gateway --no-password --timeout 0.1 "$@" 2>&1)
         trap 'kill $!' EXIT
         grep -q 'are served' <&4 && exec 3<> /dev/tcp/127.0.0.1/6379
         for _ in 1 2; do echo GET k >&3 && read -r -t 20 <&3 && echo "$REPLY"; done"#;

@@ -100,7 +100,7 @@ fn members_may_have_addresses_of_both_versions_of_ip() {
     let cluster = Cluster::new("both");
     cluster.edit(|file| moved(&file, 2, "[::1]"));
     let refused = cluster.cannot_start(&["n1", CONFIG[0], CONFIG[1]], 2);
-    assert!(refused.contains("write bind = \"::\" into n1"), "{refused}");
+    assert!(refused.contains("at n1, write bind = \"::\""), "{refused}");
     cluster.edit(|file| with_bind(file, "::"));
     works(&cluster);
 }

@@ -28,6 +28,7 @@ pub fn general(remedy: Remedy) -> String {
         Remedy::CompleteJoin => {
             "a member is added once it runs after `etcdctl member add`, and its peer port is open for UDP"
         }
+        Remedy::AwaitAddition => "the primary to add it, which must reach its peer port over UDP",
         Remedy::CompleteFounding => {
             "A new cluster starts once all three of three members run, or four of five, with their peer ports open for UDP"
         }

@@ -138,7 +138,7 @@ async fn a_replaced_member_a_backup_and_a_recovery_have_all() {
 
     cluster.must(&["snapshot", "save", "backup"]);
     let mut restored = Cluster::empty(1, &[]);
-    restored.init(&["--from", cluster.path("backup").to_str().unwrap()]);
+    restored.init(&["--keep-revision", "--from", cluster.path("backup").to_str().unwrap()]);
     restored.start_all().await;
     must_have(&restored.client(0).await, &filled).await;
     assert_eq!(

@@ -445,7 +445,7 @@ impl Admission {
             // The journal now has an entry that records this start. Ask all peers again until each remembers that
             // entry. Otherwise they would accept a copy of the journal from before this start.
             self.is_marking_start = false;
-            self.required_entry_count = entry_count;
+            self.required_entry_count = remembered_count(self.own.began, entry_count);
             self.next_handshakes = now;
             self.forget_confirmations();
         } else {
@@ -760,14 +760,13 @@ impl Admission {
         }
 
         let Handshake { journal, incarnation, began, .. } = *handshake;
-        let has_written = entry_count > began;
-        let written = if has_written { entry_count } else { 0 };
+        let written = remembered_count(began, entry_count);
         let reported = Remembered { journal, incarnation, entry_count: written };
         let known = self.peers.remember(&peer, reported).map_err(Stop::Journal)?;
         let is_intact = known.journal == journal
             && (known.incarnation == incarnation || began >= known.entry_count);
         if is_intact {
-            if has_written {
+            if written > 0 {
                 self.peers.note(&peer, (incarnation, began), entry_count, now);
             }
             other.journal = PeerJournal::Intact { incarnation, began };
@@ -870,6 +869,11 @@ impl Admission {
             other.has_confirmed = false;
         }
     }
+}
+
+/// Returns the entry count that peers remember for an incarnation, which is zero until it has written.
+fn remembered_count(began: u64, entry_count: u64) -> u64 {
+    if entry_count > began { entry_count } else { 0 }
 }
 
 /// Returns the incarnation that has last written to the peer's journal, if it has this tag.

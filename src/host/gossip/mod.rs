@@ -416,9 +416,7 @@ impl Gossip {
         let name = view.me.name();
         let member = name.split('/').next().unwrap_or_default();
         let verb = if view.membership().members().contains(&member) { "replace" } else { "add" };
-        let command =
-            advice(Remedy::CompleteJoin, format_args!("say `synod member {verb} {member}`"));
-        format!("the cluster to {verb} it: {command}")
+        advice(Remedy::AwaitAddition, format_args!("`synod member {verb} {member}`"))
     }
 }
 
