@@ -110,7 +110,7 @@ fn a_lost_disk_is_replaced_and_is_refused_when_it_comes_back() {
 
     drop(new);
     let words = cluster.cannot_start(&["n3", CONFIG[0], CONFIG[1], "--data", "test/data/lost"], 4);
-    assert!(words.contains("epoch 1 does not name this one"), "{words}");
+    assert!(words.contains("has got another disk in epoch 1"), "{words}");
     members[0] = node(&cluster, "n3", &["--join"], &log);
     cluster.put("decided by", "n2 and the new n3");
 }
