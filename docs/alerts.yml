@@ -1,4 +1,4 @@
-# Alert rules for Prometheus, for a job named synod. `.ci/alerts` causes the fault for each of them.
+# Alert rules for Prometheus, for a job named synod. `.ci/scenarios BUILD alerts` causes the fault for each of them.
 groups:
   - name: synod
     interval: 10s

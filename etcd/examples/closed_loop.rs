@@ -1,5 +1,5 @@
 //! Sends puts over gRPC from clients that each wait for an answer before their next put, and prints what
-//! `synod load --json` would. `.ci/networks` runs it against synod-etcd and against etcd.
+//! `synod load --json` would. `.ci/measure BUILD networks` runs it against synod-etcd and against etcd.
 
 use std::time::Duration;
 

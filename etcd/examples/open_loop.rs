@@ -1,5 +1,5 @@
 //! Sends puts over gRPC at a fixed rate, whether or not the store keeps up, and prints what `synod load --json` would.
-//! `.ci/overload` runs it against synod-etcd and against etcd.
+//! `.ci/measure BUILD overload` runs it against synod-etcd and against etcd.
 
 use std::time::Duration;
 

@@ -1,24 +1,22 @@
-#!/usr/bin/env python3
-"""Upgrades a cluster of 0.1.3 without a stop, until it encrypts.
+"""A cluster of 0.1.3 is upgraded, rolled back and upgraded again under load and loss, until it encrypts.
 
-Five members are network namespaces that each lose 2 % of their packets. A client of 0.1.3 puts all the time. With one
-member down, the others are upgraded, rolled back, and upgraded again. Then the last one follows, and another one misses
-the switch to the new version. No put may fail, or be applied twice. Needs root.
-
-usage: .ci/upgrade SYNOD EARLIER     the program, and that of 0.1.3
+Five members each lose 2 % of their packets, and a client of 0.1.3 puts all the time. One member is down at first. Then
+it follows, and another one misses the switch to the new version. No put may fail, or be applied twice.
 """
 
 import json
-import os
-import sys
-import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
-from machines import Cluster, captured, drop, heal, isolate, on_machines, soon
+from ..cluster import Cluster, on_machines
+from ..jobs import Arguments, Job
+from ..load import steady_load
+from ..packets import captured, drop, heal, lose
+from ..processes import soon
 
-LOSS = "iifname eth numgen random mod 100 < 2"
+# In percent.
+LOSS = 2
 # A frame has its kind in its bytes 4 and 5, and follows the header of UDP (8 bytes) and that of its key (22).
 NO_GOSSIP = f"iifname eth meta l4proto udp @th,{(8 + 22 + 4) * 8},16 != 0x{b'sg'.hex()}"
 # Gossip is longer than this only if it brings the members of a new epoch.
@@ -26,17 +24,6 @@ LONG_DATAGRAMS = "iifname eth udp length > 250"
 OLD_VERSION, NEW_VERSION = 7, 8
 # The cluster switches once all members have spoken the new version for so many seconds.
 SWITCH_DELAY = 30
-PUTS_OF_A_LOAD = 200
-
-
-def put_until(cluster: Cluster, is_over: threading.Event) -> tuple[int, float]:
-    """Returns the number of puts, and the longest one in seconds."""
-    puts, longest = 0, 0.0
-    while not is_over.is_set():
-        report = cluster.load(4, PUTS_OF_A_LOAD, "--rate=200", "--value=3000", "--keys=10", "--timeout=10")
-        puts += report["done"]
-        longest = max(longest, report["latency_us"]["max"] / 1e6)
-    return puts, longest
 
 
 def membership(cluster: Cluster) -> Any:
@@ -44,13 +31,13 @@ def membership(cluster: Cluster) -> Any:
     return json.loads(cluster.run("member", "list", "--json").stdout or '{"members": [], "version": null}')
 
 
-def restart(cluster: Cluster, name: str, program: str, version: int) -> None:
+def restart(cluster: Cluster, name: str, program: Path, version: int) -> None:
     """Restarts a member with this program, and waits until it takes part and speaks this version."""
 
     def is_back() -> bool:
-        found = (it for it in membership(cluster)["members"] if it["name"] == name)
+        found = (member for member in membership(cluster)["members"] if member["name"] == name)
         roles = [member[role] for member in found for role in ("leader", "acceptor")]
-        return bool(roles) and all(it["speaks"] == version and it["state"] in ("up", "primary") for it in roles)
+        return bool(roles) and all(role["speaks"] == version and role["state"] in ("up", "primary") for role in roles)
 
     cluster.stop(name)
     cluster.member_program = program
@@ -58,21 +45,21 @@ def restart(cluster: Cluster, name: str, program: str, version: int) -> None:
     assert soon(is_back, 30), f"{name} does not come back:\n{cluster.run('member', 'list').stdout}"
 
 
-def roll(cluster: Cluster, new: str, old: str) -> None:
+def roll(cluster: Cluster, new: Path, old: Path) -> None:
     *others, last = cluster.members
     cluster.kill(last)
     for program, version in ((new, NEW_VERSION), (old, OLD_VERSION), (new, NEW_VERSION)):
         for name in others:
             restart(cluster, name, program, version)
-        print(f"{last} is down, and the others speak version {version}", flush=True)
+        print(f"{last} is down, and the others speak version {version}")
     time.sleep(SWITCH_DELAY + 2)
     assert membership(cluster)["version"] == OLD_VERSION, "the cluster has switched without its last member"
     restart(cluster, last, new, NEW_VERSION)
 
 
-def switch(cluster: Cluster, new: str) -> None:
+def switch(cluster: Cluster, new: Path) -> None:
     """The switch waits until all members tell their version. So the one that is to miss it hears only that question."""
-    deaf = next(name for name in cluster.members if name != cluster.primary())
+    deaf = cluster.follower()
     time.sleep(SWITCH_DELAY - 10)
     drop(NO_GOSSIP, at=deaf)
     drop(LONG_DATAGRAMS, at=deaf)
@@ -82,15 +69,15 @@ def switch(cluster: Cluster, new: str) -> None:
     cluster.kill(deaf)
     assert not knows_of_switch(cluster, deaf), f"{deaf} has not missed the switch"
     heal(at=deaf)
-    drop(LOSS, at=deaf)
+    lose(LOSS, at=deaf)
     restart(cluster, deaf, new, NEW_VERSION)
     cluster.wait_until_healthy()
     assert knows_of_switch(cluster, deaf), f"{deaf} does not learn of the switch"
-    print(f"the cluster has switched, and {deaf} has learned of it afterwards", flush=True)
+    print(f"the cluster has switched, and {deaf} has learned of it afterwards")
 
 
 def knows_of_switch(cluster: Cluster, name: str) -> bool:
-    return f"and version {NEW_VERSION} of the protocol" in (cluster.folder / f"{name}.log").read_text()
+    return f"and version {NEW_VERSION} of the protocol" in cluster.log_of(name).read_text()
 
 
 def readable_packets(cluster: Cluster) -> int:
@@ -99,31 +86,21 @@ def readable_packets(cluster: Cluster) -> int:
     return sum(b"secret-value" in packet for packet in packets)
 
 
-def main() -> None:
-    if len(sys.argv) != 3:
-        sys.exit(__doc__)
-    new, old = map(os.path.realpath, sys.argv[1:])
-    isolate()
-    with on_machines(old, 5) as cluster, ThreadPoolExecutor() as pool:
+def run(args: Arguments) -> None:
+    with on_machines(args.earlier, 5) as cluster:
         assert readable_packets(cluster) > 0, "the earlier program encrypts"
         for name in cluster.members:
-            drop(LOSS, at=name)
+            lose(LOSS, at=name)
         before = cluster.position("ready")
-        is_over = threading.Event()
-        load = pool.submit(put_until, cluster, is_over)
-        try:
-            roll(cluster, new, old)
-            switch(cluster, new)
-        finally:
-            is_over.set()
-        puts, longest = load.result()
-        print(f"the earlier client has done {puts:,} puts; the longest took {longest:.1f} s")
-        assert cluster.position("ready") == before + puts, "the log has other commands than the puts"
+        with steady_load(cluster, 4, 200, "--value=3000", "--keys=10", "--timeout=10") as puts:
+            roll(cluster, args.synod, args.earlier)
+            switch(cluster, args.synod)
+        print(f"the earlier client: {puts}")
+        assert cluster.position("ready") == before + puts.done, "the log has other commands than the puts"
         assert readable_packets(cluster) > 0, "the earlier client encrypts"
-        cluster.program = new
+        cluster.program = args.synod
         assert readable_packets(cluster) == 0, "the members or the new client do not encrypt"
         print("no packet shows a value of the new client")
 
 
-if __name__ == "__main__":
-    main()
+JOB = Job(run, needs="earlier")

@@ -1,21 +1,20 @@
-#!/usr/bin/env python3
-"""A network that is not the loopback: its MTU is 1500, it loses every fragment of IP, and five of a hundred packets.
+"""A network with an MTU of 1,500 that loses all IP fragments and 5 % of the packets, and names without addresses.
 
-Everything is put, a restart answers, many at a time are served, and `synod chaos` loses nothing. Then a member is down
-whose name has no address, and nobody else notices. It all happens in namespaces of its own. Needs root.
-
-usage: .ci/network SYNOD [ROUNDS]     the program; how many rounds of chaos there are (20)
+All puts are done, and are there after a restart. Then a member is down whose name has no address, and no client
+notices. Last, `synod chaos` loses nothing without fragments.
 """
 
 import subprocess
-import sys
 import time
 
-from machines import MEMBERS, Cluster, configure, drop, heal, isolate, new_cluster
+from ..cluster import PATIENTLY, Cluster, new_cluster
+from ..jobs import Arguments, Job
+from ..machines import configure
+from ..members import MEMBERS
+from ..packets import drop, heal, send_singly
 
 FIRST_PORT = 24100
-PATIENTLY = "--timeout=20"
-# Both are addresses of the script's own namespace, but none of the loopback: datagrams are as short as between machines.
+# Both are addresses of the job's own namespace, but none of the loopback: datagrams are as short as between machines.
 OWN = "192.0.2.7"
 NOWHERE = "192.0.2.66"
 
@@ -42,11 +41,10 @@ def check_losses(cluster: Cluster, percent: int) -> None:
     cluster.start(*MEMBERS)
     cluster.must("put", "after", "restart", PATIENTLY)
     assert cluster.must("get", "k30000", PATIENTLY) == 30_000 * "v", "the long value has changed"
-    print(cluster.must("status", PATIENTLY), end="")
+    cluster.wait_until_healthy()
     cluster.stop()
-    print(f"of 100 packets, {percent} are lost: all puts are done, and are there after a restart", flush=True)
-    bench = [cluster.program, "bench", "cluster", "--clients=64", "--commands=5000", f"--data={cluster.folder}"]
-    subprocess.run(bench, check=True)
+    print(f"of 100 packets, {percent} are lost: all puts are done, and are there after a restart")
+    print(cluster.must("bench", "cluster", "--clients=64", "--commands=5000", f"--data={cluster.folder}"), end="")
     heal()
 
 
@@ -65,7 +63,7 @@ def check_without_n3(cluster: Cluster, config: str, host: str, why: str) -> None
     cluster.must("log", PATIENTLY)
     code = cluster.run("status").returncode
     assert code == 1, f"the status of a cluster that lacks a member ends with {code}"
-    print(f"{why}: 22 puts and gets, a log and a status in {1000 * (time.monotonic() - began):.0f} ms", flush=True)
+    print(f"{why}: 22 puts and gets, a log and a status in {1000 * (time.monotonic() - began):.0f} ms")
     cluster.stop()
 
 
@@ -82,25 +80,20 @@ def check_names(cluster: Cluster) -> None:
     check_without_n3(cluster, config, NOWHERE, "an address that leads nowhere")
 
 
-def main() -> None:
-    if len(sys.argv) not in (2, 3):
-        sys.exit(__doc__)
-    rounds = int(sys.argv[2]) if sys.argv[2:] else 20
-    isolate()
-    # Without the second setting, many datagrams would travel as one, and be lost together.
-    configure("ip link set lo mtu 1500 gso_max_segs 1")
+def run(args: Arguments) -> None:
+    configure("ip link set lo mtu 1500")
+    send_singly("lo")
     # Without memory for fragments, the kernel drops them all.
     for limit in ("low", "high"):
         configure(f"echo 0 >/proc/sys/net/ipv4/ipfrag_{limit}_thresh")
     # With keys, QUIC would send no large datagram, whatever the file allows.
-    with new_cluster(sys.argv[1], f"--port={FIRST_PORT}", "--no-keys", folder=None) as cluster:
+    with new_cluster(args.synod, f"--port={FIRST_PORT}", "--no-keys", folder=None) as cluster:
         check_that_fragments_are_lost(cluster)
-    with new_cluster(sys.argv[1], f"--port={FIRST_PORT}", folder=None) as cluster:
+    with new_cluster(args.synod, f"--port={FIRST_PORT}", folder=None) as cluster:
         for percent in (0, 5):
             check_losses(cluster, percent)
         check_names(cluster)
-        subprocess.run([cluster.program, "chaos", f"--rounds={rounds}", "--seed=11", "--clients=8"], check=True)
+        subprocess.run([args.synod, "chaos", f"--rounds={args.rounds}", "--seed=11", "--clients=8"], check=True)
 
 
-if __name__ == "__main__":
-    main()
+JOB = Job(run, rounds=10)

@@ -1,0 +1,1 @@
+"""Clusters that a real Prometheus watches with docs/alerts.yml, and the faults that they get."""

@@ -1,0 +1,46 @@
+"""Floods, with and without a key, change nothing, cause no election, and fail no put of another client.
+
+Each member has 512 MiB. One cluster speaks QUIC, and the datagrams of the other are too small for that.
+"""
+
+from ..cluster import Cluster
+from ..floods import CLIENT_FLOODS, KEY, TRANSPORTS, VALUE, Flood, cluster_and_floods, load_beside_client, load_under
+from ..jobs import Arguments, Job, Options
+
+
+def check_without_key(cluster: Cluster, flood: Flood, seconds: float) -> str:
+    with cluster.without_election():
+        before = cluster.position(KEY)
+        flooded = load_under(cluster, flood, seconds)
+        cluster.wait_until_healthy()
+    puts = sum(report.done for report in flooded.loads)
+    assert flooded.rate_of_flood > 0, "the flood has not happened"
+    assert cluster.position(KEY) == before + puts, "the log has other commands than the puts"
+    assert cluster.must("get", KEY) == VALUE, "the store has changed"
+    return f"{flooded.rate_of_flood:,.0f} a second, beside {puts:,} puts"
+
+
+def check_client(cluster: Cluster, options: str) -> str:
+    with cluster.without_election():
+        [report] = load_beside_client(cluster, options, rounds=1)
+        cluster.wait_until_healthy()
+    assert cluster.must("get", KEY) == VALUE, "the store has changed"
+    return f"beside {report.done:,} puts"
+
+
+def run(args: Arguments) -> None:
+    for transport, is_encrypted in TRANSPORTS.items():
+        with cluster_and_floods(args.synod, is_encrypted) as (cluster, floods):
+            for name, flood in floods.items():
+                print(f"{transport}, {name}: ", end="")
+                print(check_without_key(cluster, flood, args.flood))
+            for name, options in CLIENT_FLOODS.items():
+                print(f"{transport}, a client's {name}: ", end="")
+                print(check_client(cluster, options))
+
+
+def add_options(options: Options) -> None:
+    options.add_argument("--flood", type=float, default=15, metavar="SECONDS", help="of each flood without a key (15)")
+
+
+JOB = Job(run, add_options=add_options)
