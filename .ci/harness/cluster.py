@@ -146,7 +146,10 @@ def new_cluster(
     program: Path, *options: str, folder: str | None = IN_MEMORY, name: str = "cluster"
 ) -> Iterator[Cluster]:
     """Makes a cluster below this folder, or below TMPDIR, and starts no member. Leaves no process and no file."""
-    with tempfile.TemporaryDirectory(dir=folder) as top, Cluster(program, Path(top, name).resolve(), *options) as cluster:
+    with (
+        tempfile.TemporaryDirectory(dir=folder) as top,
+        Cluster(program, Path(top, name).resolve(), *options) as cluster,
+    ):
         yield cluster
 
 

@@ -77,7 +77,11 @@ class Etcd(Members):
 @contextmanager
 def etcd_on_machines(*options: str, has_tls: bool = False, folder: str | None = IN_MEMORY) -> Iterator[Etcd]:
     """Runs each member on a machine of its name. `has_tls` is about the connections between members."""
-    with machines_of(MEMBERS), tempfile.TemporaryDirectory(dir=folder) as top, Etcd(Path(top), has_tls, options) as etcd:
+    with (
+        machines_of(MEMBERS),
+        tempfile.TemporaryDirectory(dir=folder) as top,
+        Etcd(Path(top), has_tls, options) as etcd,
+    ):
         etcd.start(*MEMBERS)
         leader()
         yield etcd

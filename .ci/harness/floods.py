@@ -145,8 +145,8 @@ class Flooded:
     rate_of_flood: float
 
 
-def load_under(cluster: Cluster, flood: Flood, seconds: float) -> Flooded:
-    """Runs one load of 64 clients after the other, beside a flood."""
+def load_under(cluster: Cluster, flood: Flood, seconds: float, puts: int) -> Flooded:
+    """Runs one load of so many puts after the other, with 64 clients, beside a flood."""
     count = multiprocessing.RawValue(ctypes.c_uint64)
     began = time.monotonic()
     loads: list[Report] = []
@@ -154,7 +154,7 @@ def load_under(cluster: Cluster, flood: Flood, seconds: float) -> Flooded:
     process.start()
     try:
         while not loads or time.monotonic() < began + seconds:
-            loads.append(load(cluster, 64, 50_000))
+            loads.append(load(cluster, 64, puts))
     finally:
         process.kill()
         process.join()

@@ -11,7 +11,7 @@ IS_ISOLATED = os.environ.get("SYNOD_MACHINES") == "inside"
 
 
 def isolated(words: Sequence[str]) -> list[str]:
-    """Returns a command that runs these words with a network, mounts and processes of their own, which end with them."""
+    """Wraps a command, so that it gets a network, mounts and processes of its own, all of which end with it."""
     return ["unshare", "--net", "--mount-proc", "--pid", "--kill-child", "env", "SYNOD_MACHINES=inside", *words]
 
 

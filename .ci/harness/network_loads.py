@@ -169,7 +169,14 @@ def put(args: Arguments, member: str, puts: Puts) -> Report:
 
 def put_beside_tcp(args: Arguments, leader: str, follower: str, puts: Puts) -> tuple[Report, float]:
     """Returns the report of the puts, and the bits a second of a flow through the leader's uplink."""
-    flow = [*on(leader), "iperf3", f"--client={address_of(follower)}", "--omit=1", f"--time={puts.seconds:.0f}", "--json"]
+    flow = [
+        *on(leader),
+        "iperf3",
+        f"--client={address_of(follower)}",
+        "--omit=1",
+        f"--time={puts.seconds:.0f}",
+        "--json",
+    ]
     with running([*on(follower), "iperf3", "--server", "--one-off"]):
         soon(lambda: bool(subprocess.check_output([*on(follower), "ss", "-Htl", "sport = 5201"])), 10)
         with subprocess.Popen(flow, stdout=subprocess.PIPE) as sender:

@@ -20,7 +20,7 @@ from .throttle import throttled
 
 STORES = ("synod", SYNOD_ETCD, ETCD)
 SLOW = ("none", "follower", "primary", "all")
-# The key-value store takes no larger values. For these, synod runs the state machine in tests/fixtures/large_commands.rs.
+# The key-value store takes no larger values. For these, synod is tests/fixtures/large_commands.rs.
 MAX_STORED_VALUE = 32_000
 # With slow members, each load runs for so many seconds before it is measured.
 WARM_UP = 5.0
@@ -115,7 +115,12 @@ def start(case: Case) -> Iterator[Store]:
     with start_store(case) as store:
         count_bytes_between(MEMBERS)
         follower = store.cluster.other_than(store.primary)
-        slow: dict[str, Sequence[str]] = {"none": [], "follower": [follower], "primary": [store.primary], "all": MEMBERS}
+        slow: dict[str, Sequence[str]] = {
+            "none": [],
+            "follower": [follower],
+            "primary": [store.primary],
+            "all": MEMBERS,
+        }
         with throttled([store.cluster.members[name] for name in slow[case.slow]]):
             yield store
         store.cluster.check_that_all_run()

@@ -12,7 +12,7 @@ SINK = PORTS[0] - 1
 
 
 def show(cluster: Cluster, name: str, flood: Flood, seconds: float) -> None:
-    flooded = load_under(cluster, flood, seconds)
+    flooded = load_under(cluster, flood, seconds, puts=50_000)
     assert flooded.rate_of_flood > 0 or name == "none", "the flood has not happened"
     row(name, number(flooded.rate_of_flood), spread(report.rate for report in flooded.loads))
 

@@ -61,7 +61,9 @@ def run(args: Arguments) -> None:
         for store in args.stores:
             case = case_of(args, store, value)
             capacity = args.capacity or find_capacity(case)
-            rounds = [{factor: offer(case, factor * capacity, capacity) for factor in factors} for _ in range(args.rounds)]
+            rounds = [
+                {factor: offer(case, factor * capacity, capacity) for factor in factors} for _ in range(args.rounds)
+            ]
             results[store, value] = {factor: median_of([outcomes[factor] for outcomes in rounds]) for factor in factors}
             for factor, outcome in results[store, value].items():
                 show(case, f"{factor:g} times", outcome)
@@ -81,7 +83,9 @@ def add_options(options: Options) -> None:
     options.add_argument("--factors", nargs="+", type=float, default=[0.5, 1, 2, 10], metavar="FACTOR")
     options.add_argument("--capacity", type=float, metavar="RATE", help="take this for the rate that a cluster carries")
     options.add_argument("--seconds", type=float, help="the length of each load: 5 by default, and 15 with --slow")
-    options.add_argument("--timeout", type=float, metavar="SECONDS", help="for each put: 1 by default, and 5 with --slow")
+    options.add_argument(
+        "--timeout", type=float, metavar="SECONDS", help="for each put: 1 by default, and 5 with --slow"
+    )
     options.add_argument("--slow", choices=SLOW, default="none")
     options.add_argument("--folder", default=IN_MEMORY, help="where the members keep their data; in memory by default")
     options.add_argument("--plot", type=Path, metavar="SVG")

@@ -119,28 +119,49 @@ class Fault:
 
 
 FAULTS = {
-    "no-quorum": Fault("SynodNoQuorum", lambda it: it.kill("n1", "n2"), "the quorum is lost"),
-    "all-down": Fault("SynodNoQuorum", lambda it: it.kill(*MEMBERS)),
+    "no-quorum": Fault("SynodNoQuorum", lambda cluster: cluster.kill("n1", "n2"), "the quorum is lost"),
+    "all-down": Fault("SynodNoQuorum", lambda cluster: cluster.kill(*MEMBERS)),
     "no-snapshot": Fault("SynodNoQuorum", lose_all_snapshots, "no leader sends a snapshot of it"),
-    "narrow-quorum": Fault("SynodNoQuorum", lambda it: narrow_link(it, [1, 3, 5]), "the quorum is lost"),
+    "narrow-quorum": Fault("SynodNoQuorum", lambda cluster: narrow_link(cluster, [1, 3, 5]), "the quorum is lost"),
     "narrow-no-keys": Fault(
-        "SynodRefusesWrites", lambda it: narrow_link(it, [1, 3, 5]), "has got no proposal decided", has_keys=False
+        "SynodRefusesWrites",
+        lambda cluster: narrow_link(cluster, [1, 3, 5]),
+        "has got no proposal decided",
+        has_keys=False,
     ),
     "store-full": Fault("SynodRefusesWrites", fill_store, "the store has reached its limit"),
     "log-full": Fault("SynodRefusesWrites", hang_snapshots, "until its snapshot is on disk", of_application=True),
-    "old-version": Fault("SynodRefusesWrites", upgrade_while_one_is_down, "wait for the new version", of_application=True),
-    "closed": Fault("SynodApplicationDown", lambda it: it.switch_on("closed", "n1"), "application says: closed", of_application=True),
-    "backlog": Fault("SynodApplicationDegraded", lambda it: it.switch_on("backlog", "n1"), "says: backlog", of_application=True),
-    "member-down": Fault("SynodMemberDown", lambda it: it.kill("n1"), "is silent"),
-    "paused": Fault("SynodPeerSilent", lambda it: it.members["n1"].send_signal(signal.SIGSTOP), "is silent"),
-    "disk-hangs": Fault("SynodStalled", lambda it: it.delay(1_000_000), "has hung"),
-    "apply-hangs": Fault("SynodStalled", lambda it: it.switch_on("apply-hangs", "n3"), "has hung", of_application=True),
+    "old-version": Fault(
+        "SynodRefusesWrites", upgrade_while_one_is_down, "wait for the new version", of_application=True
+    ),
+    "closed": Fault(
+        "SynodApplicationDown",
+        lambda cluster: cluster.switch_on("closed", "n1"),
+        "application says: closed",
+        of_application=True,
+    ),
+    "backlog": Fault(
+        "SynodApplicationDegraded",
+        lambda cluster: cluster.switch_on("backlog", "n1"),
+        "says: backlog",
+        of_application=True,
+    ),
+    "member-down": Fault("SynodMemberDown", lambda cluster: cluster.kill("n1"), "is silent"),
+    "paused": Fault("SynodPeerSilent", lambda cluster: cluster.members["n1"].send_signal(signal.SIGSTOP), "is silent"),
+    "disk-hangs": Fault("SynodStalled", lambda cluster: cluster.delay(1_000_000), "has hung"),
+    "apply-hangs": Fault(
+        "SynodStalled", lambda cluster: cluster.switch_on("apply-hangs", "n3"), "has hung", of_application=True
+    ),
     "not-admitted": Fault("SynodNoProgress", start_alone, "does not take part yet"),
     "no-primary": Fault("SynodNoProgress", cut_off_member, "has heard of no primary"),
-    "narrow-leader": Fault("SynodNoProgress", lambda it: narrow_link(it, [4, 5]), "has got none of them"),
-    "leader-no-keys": Fault("SynodNoProgress", lambda it: narrow_link(it, [4, 5]), "has got none of them", has_keys=False),
-    "narrow-acceptor": Fault("SynodPeerSilent", lambda it: narrow_link(it, [5]), "is silent"),
-    "acceptor-no-keys": Fault("SynodNoProgress", lambda it: narrow_link(it, [5]), "has got none of them", has_keys=False),
+    "narrow-leader": Fault("SynodNoProgress", lambda cluster: narrow_link(cluster, [4, 5]), "has got none of them"),
+    "leader-no-keys": Fault(
+        "SynodNoProgress", lambda cluster: narrow_link(cluster, [4, 5]), "has got none of them", has_keys=False
+    ),
+    "narrow-acceptor": Fault("SynodPeerSilent", lambda cluster: narrow_link(cluster, [5]), "is silent"),
+    "acceptor-no-keys": Fault(
+        "SynodNoProgress", lambda cluster: narrow_link(cluster, [5]), "has got none of them", has_keys=False
+    ),
     # With snapshots, the member behind the slow link would keep up by fetching the small state.
     "slow-link": Fault("SynodNoProgress", slow_link, "has come no closer", snapshot=100_000_000),
     "snapshots-fail": Fault("SynodMemberDegraded", fail_snapshots, "cannot save a snapshot", of_application=True),
@@ -149,12 +170,17 @@ FAULTS = {
         "SynodMemberDegraded", panic_among_deaf_leaders, "holds its replies back", of_application=True
     ),
     "panic-differs": Fault("SynodStateDiffers", panic_alone, "has another state"),
-    "digest-differs": Fault("SynodStateDiffers", lambda it: it.switch_on("apply-forgets", "n3"), "has another state", of_application=True),
-    "slow-disk": Fault("SynodSlowDisk", lambda it: it.delay(200), "the disk is slow"),
+    "digest-differs": Fault(
+        "SynodStateDiffers",
+        lambda cluster: cluster.switch_on("apply-forgets", "n3"),
+        "has another state",
+        of_application=True,
+    ),
+    "slow-disk": Fault("SynodSlowDisk", lambda cluster: cluster.delay(200), "the disk is slow"),
     "clocks-differ": Fault("SynodClocksDiffer", set_clock_ahead),
     "disk-filling": Fault("SynodDiskFilling", shrink_disk),
-    "store-filling": Fault("SynodStoreFilling", lambda it: it.begin("load --value 1000 --commands 800")),
+    "store-filling": Fault("SynodStoreFilling", lambda cluster: cluster.begin("load --value 1000 --commands 800")),
     "wrong-key": Fault("SynodWrongKey", use_wrong_key),
-    "key-expires": Fault("SynodKeyExpires", lambda it: it.begin("auth add soon --role reader --valid 6d")),
+    "key-expires": Fault("SynodKeyExpires", lambda cluster: cluster.begin("auth add soon --role reader --valid 6d")),
     "many-elections": Fault("SynodManyElections", pause_in_turn),
 }

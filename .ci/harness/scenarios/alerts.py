@@ -36,7 +36,9 @@ def check_lists() -> None:
 
 def lacks(cluster: Watched, fault: Fault) -> str | None:
     """Says what the fault has not caused yet."""
-    firing = [labels["alertname"] for labels in cluster.prometheus.firing() if labels.get("cluster") == cluster.folder.name]
+    firing = [
+        labels["alertname"] for labels in cluster.prometheus.firing() if labels.get("cluster") == cluster.folder.name
+    ]
     if fault.alert not in firing:
         return f"the alert {fault.alert}"
     if fault.logs and fault.logs not in cluster.logs():

@@ -1,5 +1,6 @@
 """No alert of docs/alerts.yml fires while clusters under a light load have no fault."""
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 from ..cluster import FOR_STATUS
@@ -10,12 +11,14 @@ from ..processes import soon
 
 
 def run(args: Arguments) -> None:
-    with ExitStack() as made:
-        clusters = [
-            made.enter_context(watched(args.build, "keys", 0)),
-            made.enter_context(watched(args.build, "no-keys", 1, has_keys=False)),
-            made.enter_context(watched(args.build, "application", 2, is_unwell=True)),
-        ]
+    kinds = [
+        watched(args.build, "keys", 0),
+        watched(args.build, "no-keys", 1, has_keys=False),
+        watched(args.build, "application", 2, is_unwell=True),
+    ]
+    with ExitStack() as made, ThreadPoolExecutor() as pool:
+        # Each start mostly waits for the first scrape.
+        clusters = list(pool.map(made.enter_context, kinds))
         firing: list[dict[str, str]] = []
 
         def does_any_fire() -> bool:

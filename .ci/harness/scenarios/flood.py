@@ -11,7 +11,7 @@ from ..jobs import Arguments, Job, Options
 def check_without_key(cluster: Cluster, flood: Flood, seconds: float) -> str:
     with cluster.without_election():
         before = cluster.position(KEY)
-        flooded = load_under(cluster, flood, seconds)
+        flooded = load_under(cluster, flood, seconds, puts=10_000)
         cluster.wait_until_healthy()
     puts = sum(report.done for report in flooded.loads)
     assert flooded.rate_of_flood > 0, "the flood has not happened"

@@ -45,7 +45,7 @@ def problems(load: Load, outcome: Outcome) -> Iterator[str]:
 
 
 def outcomes_on(args: Arguments, network: Network, loads: dict[str, Load]) -> dict[str, Outcome]:
-    """Takes the median of three rounds if the first sends too many bytes, because a pause of the machine can cause that."""
+    """Takes the median of three rounds if the first sends too many bytes, as a pause of the machine can make it."""
     first = try_loads(args, SYNOD_ETCD, network, loads)
     if not any(is_wasteful(load, first[name]) for name, load in loads.items()):
         return first
