@@ -194,7 +194,7 @@ fn apply() -> Action {
         guard(
             "it has come there",
             "the leader has applied all earlier instances, and they have led to this epoch",
-            &[("src/paxos/leader/mod.rs", "'log: for (first, decrees) in learner.blocks(")],
+            &[("src/paxos/leader/learning.rs", "'log: for (first, decrees) in learner.blocks(")],
             AT.of([E, I]),
         ),
         guard(

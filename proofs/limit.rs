@@ -58,7 +58,6 @@ pub struct Lemma {
 ///
 /// Each single fact settles at some time, so a formula without quantifiers carries over, and so does "for all". "There is"
 /// carries over only if a witness stays a witness. Otherwise each state could have another one, and the limit none.
-#[cfg(test)]
 pub fn carries_over(formula: &Formula) -> bool {
     fn carries(formula: &Formula, is_positive: bool, must_stay: bool) -> bool {
         match formula {

@@ -140,7 +140,6 @@ impl Formula {
     }
 
     /// True if each relation has arguments of the right sorts, and each equation is between variables of the same sort.
-    #[cfg(test)]
     pub fn is_well_sorted(&self) -> bool {
         let own = match self {
             Formula::Holds(relation, args) => {

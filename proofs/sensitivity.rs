@@ -72,7 +72,6 @@ fn parts(whole: &Specification) -> Vec<Without> {
 }
 
 /// Makes one change after another to the specification, and returns the proof obligations that fail after each change.
-#[cfg(test)]
 pub fn sensitivity() -> Result<Vec<Row>, ProofError> {
     changes().into_iter().map(Without::row).collect()
 }

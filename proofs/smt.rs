@@ -42,14 +42,12 @@ impl fmt::Display for Answer {
 }
 
 /// Creates the query whose answer is `unsat` if the proof obligation holds.
-#[cfg(test)]
 pub fn smt2(obligation: &Obligation) -> String {
     text(obligation, &obligation.to_string(), Answer::Unsat)
 }
 
 /// Creates the query for a realistic countermodel. The query includes the axioms in `also`. The answer to the query is
 /// `sat` if the proof obligation has a countermodel.
-#[cfg(test)]
 pub fn smt2_countermodel(obligation: &Obligation) -> String {
     text(obligation, &obligation.to_string(), Answer::Sat)
 }

@@ -7,11 +7,11 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use synod_paxos::Quorums;
 use thiserror::Error;
 
 use crate::advice::{Remedy, advice};
 use crate::membership::identity::{ClusterId, Founder};
-use crate::paxos::Quorums;
 use crate::storage::journal::disk;
 use crate::wire::certificates::Certificates;
 

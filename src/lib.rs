@@ -28,7 +28,9 @@
 //! ```
 
 // On docs.rs, each item shows the feature that it needs.
-#![cfg_attr(docsrs, feature(doc_cfg), doc(auto_cfg(hide(target_family = "wasm"))))]
+#![cfg_attr(docsrs, feature(doc_cfg))]
+// `internals` exports everything, and is left out of these builds.
+#![cfg_attr(any(doc, not(feature = "full")), warn(missing_docs))]
 // Architecture invariant: outside its tests, `src` has no `unwrap`, `expect`, `panic` or indexing.
 #![cfg_attr(
     not(test),
@@ -37,12 +39,8 @@
 // Features select modules, public items, and code that needs an optional crate or module. All other items are always
 // compiled, so only `full`, which has all their callers, can tell which of them are dead.
 #![cfg_attr(not(feature = "full"), allow(dead_code))]
-// The browser has no runtime, for which the protocol exports some names.
-#![cfg_attr(target_family = "wasm", allow(unused_imports))]
 
-#[cfg(not(target_family = "wasm"))]
 mod advice;
-#[cfg(not(target_family = "wasm"))]
 mod bounded;
 #[cfg(feature = "operator")]
 pub mod cli;
@@ -54,34 +52,28 @@ pub mod cli;
 pub mod check {
     /// The types around [`ActorCheck`].
     pub mod actors {
-        pub use crate::model::checker::actors::{
+        pub use synod_checker::actors::{
             Checkable, End, Error, History, Outcome, Part, Replayed, Report, Run, Verdict,
         };
     }
-    pub use crate::model::checker::actors::ActorCheck;
-    pub use crate::model::explorer::{
-        ExploreError, ReplayedRun, ReplayedRunError, Violation, replay_run,
-    };
-    pub use crate::model::paxos::custom::{
+    pub use synod_checker::actors::ActorCheck;
+    pub use synod_systems::custom::{
         Applied, Check, CheckFailed, CheckReport, CheckVerdict, Checked,
     };
+    pub use synod_systems::explorer::{
+        ExploreError, ReplayedRun, ReplayedRunError, Violation, replay_run,
+    };
 }
-#[cfg(not(target_family = "wasm"))]
 mod client;
-mod codec;
-#[cfg(not(target_family = "wasm"))]
 mod compat;
-#[cfg(not(target_family = "wasm"))]
 mod config;
 #[cfg(feature = "operator")]
 mod demo;
-#[cfg(not(target_family = "wasm"))]
 mod env;
 #[cfg(feature = "operator")]
 mod gateway;
-#[cfg(not(target_family = "wasm"))]
 mod host;
-#[cfg(feature = "full")]
+#[cfg(all(feature = "full", not(any(test, doc))))]
 #[doc(hidden)]
 pub mod internals;
 /// Experiments on clusters of real processes, and with the feature `full` on simulated ones. They use the product as its
@@ -92,51 +84,39 @@ pub mod lab {
     #[cfg(feature = "full")]
     pub use crate::model::simulation::own::{Simulation, SimulationFailure, SimulationReport};
 }
+#[cfg(all(test, feature = "full"))]
+#[path = "../tests/library/fixtures/mod.rs"]
+#[expect(dead_code, reason = "the tests in `tests/library` use the rest")]
+mod fixtures;
 #[cfg(any(feature = "operator", feature = "lab"))]
 mod load;
-mod machine;
-#[cfg(not(target_family = "wasm"))]
 mod member;
-#[cfg(not(target_family = "wasm"))]
 mod membership;
-#[cfg(any(feature = "check", feature = "lab"))]
+#[cfg(feature = "lab")]
 #[path = "../model/mod.rs"]
 mod model;
-#[cfg(not(target_family = "wasm"))]
 mod net;
-#[cfg(not(target_family = "wasm"))]
 mod read_ahead;
-#[cfg(not(target_family = "wasm"))]
 mod status;
-#[cfg(not(target_family = "wasm"))]
 mod storage;
-#[cfg(not(target_family = "wasm"))]
-mod wire;
-/// The answers that the explorer gives to its web page, in JSON.
-#[cfg(feature = "page")]
-#[doc(hidden)]
-pub mod page {
-    pub use crate::model::explorer::questions::reply;
-}
-mod paxos;
-#[cfg(feature = "check")]
-#[path = "../proofs/mod.rs"]
-mod proof;
-mod queue_map;
-#[cfg(not(target_family = "wasm"))]
 mod system;
-mod table;
 #[cfg(feature = "operator")]
 mod tcp;
-#[cfg(all(test, feature = "full"))]
-#[path = "../tests/library/mod.rs"]
-mod tests;
-mod text;
 pub mod types;
-#[cfg(any(feature = "operator", feature = "check"))]
+#[cfg(feature = "operator")]
 mod web;
+mod wire;
 
-#[cfg(not(target_family = "wasm"))]
+pub use synod_machine::Machine;
+pub use synod_machine::batch::{KvCondition, KvExpiry, KvOperation, KvResult, MAX_BATCH};
+pub use synod_machine::kv::{KvCommand, KvReply, KvStore, MAX_ENTRY, TooLong};
+pub use synod_paxos::limits::MAX_JOINED as LARGEST_COMMAND;
+pub use synod_paxos::{
+    AcceptorId, Answer, AnyStateMachine, Ballot, ClientId, Context, Decree, Done, Instance,
+    LeaderId, Limits, Outcome, Quorums, Rejected, RequestId, RestoreError, StateMachine, StoreFull,
+    Timing, Unknown,
+};
+
 pub use self::{
     client::backup::{Backup, BackupError},
     client::census::{ListedMember, ListedRole, MemberList, RoleState},
@@ -164,13 +144,4 @@ pub use self::{
     storage::disk_machine::{DiskError, DiskMachine},
     storage::journal::disk::Recovered,
     wire::certificates::Certificates,
-};
-pub use machine::Machine;
-pub use machine::batch::{KvCondition, KvExpiry, KvOperation, KvResult, MAX_BATCH};
-pub use machine::kv::{KvCommand, KvReply, KvStore, MAX_ENTRY, TooLong};
-pub use paxos::limits::MAX_JOINED as LARGEST_COMMAND;
-pub use paxos::{
-    AcceptorId, Answer, AnyStateMachine, Ballot, ClientId, Context, Decree, Done, Instance,
-    LeaderId, Limits, Outcome, Quorums, Rejected, RequestId, RestoreError, StateMachine, StoreFull,
-    Timing, Unknown,
 };

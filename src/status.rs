@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use synod_paxos::limits::PAGE;
+use synod_paxos::machine::Skipped;
+use synod_paxos::{AcceptorId, Ballot, Block, Decree, Instance, LeaderId, Stance, State};
 
 pub use self::finding::{HealthState, RoleFinding, topic};
 use crate::env::counters::Counts;
 use crate::membership::party::Party;
 use crate::net::udp::Network;
-use crate::paxos::limits::PAGE;
-use crate::paxos::machine::Skipped;
-use crate::paxos::{AcceptorId, Ballot, Block, Decree, Instance, LeaderId, Stance, State};
 use crate::storage::history_hash::HistoryDigest;
 use crate::storage::journal::JournalStats;
 use crate::wire::{Framed, Kind};

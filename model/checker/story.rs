@@ -222,3 +222,47 @@ pub enum Picture {
         timers: Vec<String>,
     },
 }
+
+impl Picture {
+    pub fn no_leader() -> Self {
+        Picture::Leader {
+            up: false,
+            stance: "down",
+            ballot: None,
+            promises: Vec::new(),
+            chosen: Vec::new(),
+            trimmed: 0,
+        }
+    }
+
+    pub fn is_up(&self) -> bool {
+        let (Picture::Leader { up, .. }
+        | Picture::Acceptor { up, .. }
+        | Picture::Client { up, .. }
+        | Picture::Actor { up, .. }) = self;
+        *up
+    }
+
+    /// Returns the picture of the same actor after the actor has stopped. A leader that stops loses everything that its
+    /// picture shows; an acceptor does not.
+    pub fn ended(self) -> Self {
+        match self {
+            Picture::Leader { .. } => Self::no_leader(),
+            Picture::Acceptor { promised, votes, trimmed, .. } => {
+                Picture::Acceptor { up: false, promised, votes, trimmed }
+            }
+            Picture::Client { told, .. } => Picture::Client { up: false, told },
+            Picture::Actor { storage, .. } => {
+                Picture::Actor { up: false, state: String::new(), storage, timers: Vec::new() }
+            }
+        }
+    }
+
+    /// Returns an acceptor's votes, or the decrees that a leader knows to be chosen.
+    pub fn cells(&mut self) -> &mut [Cell] {
+        match self {
+            Picture::Leader { chosen: cells, .. } | Picture::Acceptor { votes: cells, .. } => cells,
+            Picture::Client { .. } | Picture::Actor { .. } => &mut [],
+        }
+    }
+}

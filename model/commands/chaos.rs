@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use serde::Serialize;
+use synod_paxos::Limits;
 
 use super::output_file::HistoryFile;
 use crate::cli::bytes::for_shell;
@@ -18,7 +19,6 @@ use crate::model::lab::member::Program;
 use crate::model::lab::processes::ExperimentError;
 use crate::model::simulation::cluster::traced::TraceLevel;
 use crate::model::simulation::replay::Replay;
-use crate::paxos::Limits;
 
 /// Kill, pause and cut off members of a real cluster under load, and check the answers that its clients get.
 ///

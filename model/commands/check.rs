@@ -5,21 +5,21 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use serde::Serialize;
+use synod_base::text::{counted, unknown};
+use synod_proofs::spec::faults::faults;
+use synod_systems::acceptor_symmetry::AcceptorSymmetry;
+use synod_systems::backend::{Backend, Held};
+use synod_systems::mutants::{Mutant, mutant, mutants};
+use synod_systems::report::Verdict as PropertyVerdict;
+use synod_systems::scope::{self, Measured};
+use synod_systems::system::{Effort, LeftOut, System};
+use synod_systems::systems::{LARGEST, measured_system, system, systems};
 
 use super::mutants::show_counterexample;
 use super::output_file::NewFile;
 use super::worker::{self, Checked, CheckedProperty, check_in_child};
 use super::{in_parallel, swarm};
 use crate::cli::output::{Bars, Exit, Verdict, fail, fail_by, grouped, json, say, table};
-use crate::model::paxos::acceptor_symmetry::AcceptorSymmetry;
-use crate::model::paxos::backend::{Backend, Held};
-use crate::model::paxos::mutants::{Mutant, mutant, mutants};
-use crate::model::paxos::report::Verdict as PropertyVerdict;
-use crate::model::paxos::scope::{self, Measured};
-use crate::model::paxos::system::{Effort, LeftOut, System};
-use crate::model::paxos::systems::{LARGEST, measured_system, system, systems};
-use crate::proof::spec::faults::faults;
-use crate::text::{counted, unknown};
 
 /// Visit every reachable state of each system, and check its properties.
 #[derive(Debug, Parser)]
@@ -593,12 +593,13 @@ fn show_compared(system: &System, sides: &[Checked], words: &str) {
 
 #[cfg(test)]
 mod tests {
+    use synod_systems::catch::catch;
+    use synod_systems::check::check;
+    use synod_systems::explorer::Place;
+    use synod_systems::explorer::aim::Aim;
+    use synod_systems::explorer::questions::{Answer, Question, answer};
+
     use super::*;
-    use crate::model::explorer::Place;
-    use crate::model::explorer::aim::Aim;
-    use crate::model::explorer::questions::{Answer, Question, answer};
-    use crate::model::paxos::catch::catch;
-    use crate::model::paxos::check::check;
 
     fn checked(system: &'static System) -> Checked {
         Checked::new(&check(system, Held::ToProperties, Backend::Explicit, &|_| {}).unwrap())

@@ -3,16 +3,16 @@
 use clap::Parser;
 use num_bigint::BigUint;
 use serde::Serialize;
+use synod_systems::backend::{Backend, Held};
+use synod_systems::catch::{catch, catch_by_progress, catch_by_specification};
+use synod_systems::error::CheckError;
+use synod_systems::hunt::Hunt;
+use synod_systems::mutants::{Mutant, Strays, mutants};
+use synod_systems::trace::{Trace, TraceStep};
 
 use super::check::Choice;
 use super::in_parallel;
 use crate::cli::output::{Bars, Exit, Verdict, fail_by, grouped, json, say, table, warn};
-use crate::model::paxos::backend::{Backend, Held};
-use crate::model::paxos::catch::{catch, catch_by_progress, catch_by_specification};
-use crate::model::paxos::error::CheckError;
-use crate::model::paxos::hunt::Hunt;
-use crate::model::paxos::mutants::{Mutant, Strays, mutants};
-use crate::model::paxos::trace::{Trace, TraceStep};
 
 /// Add one fault after another to the protocol, and check that a property detects it.
 #[derive(Debug, Parser)]

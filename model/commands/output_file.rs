@@ -8,10 +8,10 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
+use synod_machine::kv::{Bytes, KvCommand, KvReply};
+use synod_paxos::Answer;
 
-use crate::machine::kv::{Bytes, KvCommand, KvReply};
 use crate::model::lab::chaos::verdict::{Exchange, Told};
-use crate::paxos::Answer;
 
 /// A file that a command will write later.
 #[derive(Debug)]
@@ -250,9 +250,10 @@ impl HistoryFile {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::{Done, Instance};
+
     use super::*;
-    use crate::paxos::{Done, Instance};
-    use crate::tests::common::Temporary;
+    use crate::fixtures::common::Temporary;
 
     #[test]
     fn what_was_there_stays_until_the_new_text_is_written() {

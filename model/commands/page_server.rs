@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use serde::Serialize;
+use synod_systems::explorer::questions::{Question, reply};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::cli::output::{Verdict, fail, say_bytes};
-use crate::model::explorer::questions::{Question, reply};
 use crate::model::lab::cleanup::{ChildProcess, obey_parent};
 use crate::tcp::{self, Seat};
 use crate::web::hosts::Hosts;

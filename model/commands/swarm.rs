@@ -7,18 +7,18 @@ use std::{env, fs};
 
 use clap::Parser;
 use serde::{Deserialize, Serialize};
+use synod_checker::engine::swarm::Walks;
+use synod_checker::engine::universe::DiskModel;
+use synod_paxos::Paxos;
+use synod_systems::progress;
+use synod_systems::properties::Kind;
+use synod_systems::system::System;
+use synod_systems::systems::{LARGE, LARGEST, systems};
+use synod_systems::walk::{Swarm, walk};
 
 use super::check::find_among;
 use super::output_file::NewFile;
 use crate::cli::output::{Bars, Exit, Verdict, fail_by, grouped, json, say, table};
-use crate::model::checker::engine::swarm::Walks;
-use crate::model::checker::engine::universe::DiskModel;
-use crate::model::paxos::progress;
-use crate::model::paxos::properties::Kind;
-use crate::model::paxos::system::System;
-use crate::model::paxos::systems::{LARGE, LARGEST, systems};
-use crate::model::paxos::walk::{Swarm, walk};
-use crate::paxos::Paxos;
 
 /// Take random walks through a large system, and look for violations.
 ///
@@ -146,8 +146,8 @@ impl SeenProperty {
 impl Seen {
     fn new(system: &System, args: &Args, (part, parts): (u64, u64), swarm: &Swarm) -> Self {
         let property =
-            |(property, found): &(&crate::model::paxos::properties::Property, Option<(u64, _)>)| {
-                let found: Option<&(u64, crate::model::paxos::trace::Trace)> = found.as_ref();
+            |(property, found): &(&synod_systems::properties::Property, Option<(u64, _)>)| {
+                let found: Option<&(u64, synod_systems::trace::Trace)> = found.as_ref();
                 let found = found.map(|(walk, trace)| (*walk, trace.to_string()));
                 (
                     property.name.to_owned(),

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashMap as HashMap;
 use serde::Serialize;
+use synod_paxos::{Decree, Instance, Outcome, RequestId};
 
 use super::cleanup::Scratch;
 use super::member::Program;
@@ -20,7 +21,6 @@ use crate::config::sample::with_key_file;
 use crate::load::{self, KEYS, Load, LoadError, LoadGenerator, SettledPut, puts};
 use crate::membership::party::RoleKind;
 use crate::net::udp::PATH;
-use crate::paxos::{Decree, Instance, Outcome, RequestId};
 use crate::status::{RoleStatus, Status};
 
 /// How datagrams travel in a benchmark.

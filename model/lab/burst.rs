@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use socket2::SockRef;
+use synod_paxos::limits::MAX_DATAGRAM;
 
 use crate::env::counters::Counters;
 use crate::env::threads::Native;
 use crate::member::run::QUEUE;
 use crate::net::pump::{End, Pump, Received, Source, Turn};
 use crate::net::udp::Udp;
-use crate::paxos::limits::MAX_DATAGRAM;
 use crate::system::sockets::{allow_large_datagrams, is_passing};
 use crate::wire::datagram::Datagram;
 

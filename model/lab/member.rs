@@ -8,6 +8,7 @@ use std::process::{Command, ExitCode};
 use std::sync::Arc;
 
 use crossbeam_channel::never;
+use synod_paxos::AnyStateMachine;
 use thiserror::Error;
 
 use super::cleanup::obey_parent;
@@ -16,7 +17,6 @@ use crate::env::SystemRandom;
 use crate::member::{Conditions, FailedRole, Member, MemberError};
 use crate::membership::party::ROLE_KINDS;
 use crate::net::lossy::Losses;
-use crate::paxos::AnyStateMachine;
 
 /// A program that can run a member, together with the program's first arguments.
 #[derive(Clone, Debug)]

@@ -11,10 +11,13 @@
 pub(crate) mod bench;
 #[cfg(feature = "full")]
 pub(crate) mod burst;
-pub(crate) mod chaos;
-pub(crate) mod cleanup;
+#[doc(hidden)]
+pub mod chaos;
+#[doc(hidden)]
+pub mod cleanup;
 pub(crate) mod member;
-pub(crate) mod processes;
+#[doc(hidden)]
+pub mod processes;
 
 pub use chaos::verdict::{Exchange, Told, Verdict};
 pub use chaos::workload::{StoreWorkload, Workload};

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use synod_machine::kv::TooLong;
 use thiserror::Error;
 
 use super::cleanup::ChildProcess;
@@ -18,7 +19,6 @@ use crate::client::driver::ClientError;
 use crate::client::status_client::StatusError;
 use crate::config::{ClusterConfig, ConfigError};
 use crate::load::LoadError;
-use crate::machine::kv::TooLong;
 use crate::member::{Member, MemberError};
 use crate::system::children::processor_time;
 use crate::system::require_unix;

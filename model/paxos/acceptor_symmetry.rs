@@ -3,11 +3,12 @@
 //!
 //! Leaders are not symmetric, because their names break ties between ballots.
 
+use synod_checker::engine::symmetry::Symmetry;
+use synod_paxos::{AcceptorId, Message, Node, Quorums, Rulebook, State, Storage};
+
 use super::backend::Backend;
 use super::error::CheckError;
 use super::system::{Bounds, Crashes, System};
-use crate::model::checker::engine::symmetry::Symmetry;
-use crate::paxos::{AcceptorId, Message, Node, Quorums, Rulebook, State, Storage};
 
 #[derive(Clone, Copy, Debug)]
 pub struct AcceptorSymmetry {

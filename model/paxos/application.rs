@@ -1,14 +1,15 @@
 //! The state machine of the systems that judge what reaches an application: large commands, and a state on disk.
 
-use super::facts::{Fact, Facts};
-use crate::model::checker::engine::observe::Judged;
-use crate::paxos::executor::Sessions;
-use crate::paxos::limits::MAX_COMMAND;
-use crate::paxos::pieces::{INCOMPLETE, PIECE, Piece};
-use crate::paxos::{
+use synod_checker::engine::observe::Judged;
+use synod_paxos::executor::Sessions;
+use synod_paxos::limits::MAX_COMMAND;
+use synod_paxos::pieces::{INCOMPLETE, PIECE, Piece};
+use synod_paxos::{
     Answer, AnyStateMachine, Context, Epoch, Executor, Instance, Members, Outcome, RestoreError,
     Snapshot, StateMachine,
 };
+
+use super::facts::{Fact, Facts};
 
 /// A command of two pieces, which have the least stride.
 pub(super) static LARGE: [u8; 40_000] = [7; 40_000];

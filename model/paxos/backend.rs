@@ -40,7 +40,6 @@ impl Backend {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::enum_variant_names, reason = "a variant completes the name of the type")]
 pub enum Held {
     ToProperties,
     /// The system is checked against the proved specification; see [`refinement`](super::refinement).

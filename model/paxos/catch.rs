@@ -3,6 +3,8 @@
 use std::time::Instant;
 
 use num_bigint::BigUint;
+use synod_checker::engine::symbolic::Symbolic;
+use synod_checker::engine::universe::DiskModel;
 
 use super::backend::Backend;
 use super::error::CheckError;
@@ -14,8 +16,6 @@ use super::property_observer::watch;
 use super::system::System;
 use super::systems::system;
 use super::trace::Trace;
-use crate::model::checker::engine::symbolic::Symbolic;
-use crate::model::checker::engine::universe::DiskModel;
 
 fn system_of(mutant: &'static Mutant) -> Result<&'static System, CheckError> {
     system(mutant.system).ok_or(mutant.misnamed(mutant.system))

@@ -9,13 +9,17 @@ use std::time::Instant;
 
 use num_bigint::BigUint;
 use stateright::HasDiscoveries;
+use synod_checker::engine::diagram::{EMPTY, Node as Set};
+use synod_checker::engine::observe::{Monitor, Scope};
+use synod_checker::engine::symbolic::{Alone, Symbolic};
+use synod_checker::engine::universe::{DiskModel, Universe};
+use synod_paxos::{Members, Node, Paxos, Reductions, Role, Rulebook};
 
 use super::backend::{Backend, Held};
 use super::error::CheckError;
 use super::explicit::{check_explicit, of_all_runs};
 use super::features::{Matrix, of_core, of_message};
 use super::hunt::hunt;
-#[cfg(test)]
 use super::mutants::Mutant;
 use super::progress;
 use super::properties::{Kind, Property};
@@ -24,13 +28,7 @@ use super::refinement::{ALONE, STATES, steps_of};
 use super::report::{Outcome, Report, Verdict};
 use super::stock;
 use super::system::{Effort, System};
-#[cfg(test)]
 use super::systems::system;
-use crate::model::checker::engine::diagram::{EMPTY, Node as Set};
-use crate::model::checker::engine::observe::{Monitor, Scope};
-use crate::model::checker::engine::symbolic::{Alone, Symbolic};
-use crate::model::checker::engine::universe::{DiskModel, Universe};
-use crate::paxos::{Members, Node, Paxos, Reductions, Role, Rulebook};
 
 struct Plan {
     judged: Vec<&'static Property>,
@@ -127,7 +125,6 @@ fn check_stock(
 }
 
 /// Visits every reachable state of a mutant's system, using decision diagrams.
-#[cfg(test)]
 pub fn check_mutant(
     mutant: &'static Mutant,
     held: Held,

@@ -3,6 +3,12 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use synod_checker::engine::observe::Judged;
+use synod_checker::engine::universe::UniverseError;
+use synod_paxos::Switch::{DistinguishedLearner, Nacks};
+use synod_paxos::{
+    Answer, AnyStateMachine, Context, Decree, Executor, Instance, LeaderId, StateMachine,
+};
 use thiserror::Error;
 
 use super::backend::Backend;
@@ -13,12 +19,6 @@ use super::properties::{Find, Judge, Kind, Property};
 use super::report::{Outcome, Report, Verdict};
 use super::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, System};
 use super::systems::{BASIC, CLIENT, REDUCED, RETRYING, campaigner};
-use crate::model::checker::engine::observe::Judged;
-use crate::model::checker::engine::universe::UniverseError;
-use crate::paxos::Switch::{DistinguishedLearner, Nacks};
-use crate::paxos::{
-    Answer, AnyStateMachine, Context, Decree, Executor, Instance, LeaderId, StateMachine,
-};
 
 /// The reason why a check could not be run.
 #[derive(Debug, Error)]
@@ -55,6 +55,7 @@ pub struct Applied<'a, M> {
 /// The number of states grows steeply with each bound. It is best to begin with two clients that send one command each.
 ///
 /// ```
+/// # mod synod { pub use synod_machine::kv::*; pub use synod_systems::custom as check; }
 /// use synod::check::Check;
 /// use synod::KvStore;
 ///
@@ -473,7 +474,7 @@ fn otherwise(start: &AnyStateMachine, execution: &Execution<'_>) -> Option<Strin
 /// Applies a command. A command that panics leaves the state machine unchanged.
 fn apply(machine: &mut AnyStateMachine, instance: Instance, command: &[u8]) -> Answer {
     let mut next = machine.clone();
-    match next.apply_in(Context { instance, ..Context::default() }, command) {
+    match next.apply_in(Context::new(instance, Duration::ZERO), command) {
         Ok(answer) => {
             *machine = next;
             answer

@@ -2,14 +2,15 @@
 //!
 //! Each epoch is a Paxos of its own, so the properties of Paxos judge the facts of one epoch at a time, with that
 //! epoch's members. The properties in this file judge the chain of epochs. They compute it from the votes alone, as the
-//! action "apply" of [`crate::proof::chain`] does, and compare each role with the result.
+//! action "apply" of [`synod_proofs::chain`] does, and compare each role with the result.
 
 use std::collections::BTreeSet;
 
+use synod_checker::engine::observe::Judged;
+use synod_paxos::{Decree, Done, Epoch, Instance, Members, Outcome};
+
 use super::facts::{Fact, Facts, Topic};
 use super::findings::chosen;
-use crate::model::checker::engine::observe::Judged;
-use crate::paxos::{Decree, Done, Epoch, Instance, Members, Outcome};
 
 /// True if some fact is about a later epoch. Such facts are sorted last.
 pub(super) fn has_later(facts: &Facts) -> bool {

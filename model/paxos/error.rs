@@ -1,10 +1,9 @@
 //! The errors that stop a check.
 
+use synod_checker::engine::replay::ReplayError;
+use synod_checker::engine::universe::UniverseError;
+use synod_paxos::MembersError;
 use thiserror::Error;
-
-use crate::model::checker::engine::replay::ReplayError;
-use crate::model::checker::engine::universe::UniverseError;
-use crate::paxos::MembersError;
 
 #[derive(Debug, Error)]
 pub enum CheckError {

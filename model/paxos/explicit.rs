@@ -1,6 +1,11 @@
 //! Checks a system state by state.
 
 use num_bigint::BigUint;
+use synod_checker::engine::explicit::{Until, explore_up_to};
+use synod_checker::engine::observe::{Monitor, Scope};
+use synod_checker::engine::symmetry::Symmetry;
+use synod_checker::engine::universe::DiskModel;
+use synod_paxos::{Node, Paxos, Rulebook};
 
 use super::acceptor_symmetry::symmetry_for;
 use super::backend::Backend;
@@ -11,11 +16,6 @@ use super::property_observer::watch;
 use super::report::{Outcome, Report};
 use super::system::System;
 use super::trace::Trace;
-use crate::model::checker::engine::explicit::{Until, explore_up_to};
-use crate::model::checker::engine::observe::{Monitor, Scope};
-use crate::model::checker::engine::symmetry::Symmetry;
-use crate::model::checker::engine::universe::DiskModel;
-use crate::paxos::{Node, Paxos, Rulebook};
 
 pub(super) fn check_explicit(
     system: &'static System,

@@ -9,16 +9,16 @@ use std::fmt;
 use std::sync::Arc;
 
 use stateright::actor::Id;
-
-use super::application::Tally;
-use super::progress::unbounded::Local;
-use crate::paxos::leader::{self, Stance};
-use crate::paxos::pieces::Piece;
-use crate::paxos::{
+use synod_paxos::leader::{self, Stance};
+use synod_paxos::pieces::Piece;
+use synod_paxos::{
     Acceptor, AcceptorId, Ballot, ClientId, Command, Decree, DiskId, Done, Epoch, Executor, Handle,
     Instance, Leader, LeaderId, Members, Message, Outcome, Record, Refusal, RequestId, Role,
     Session, Settled, Snapshot, State, Storage, Vote, client,
 };
+
+use super::application::Tally;
+use super::progress::unbounded::Local;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Memory {

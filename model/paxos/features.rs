@@ -8,14 +8,14 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 use stateright::actor::{Actor, Command, Out};
-
-use super::application::Tally;
-use crate::model::checker::engine::symbolic::Marks;
-use crate::model::checker::engine::universe::{CoreId, MessageId, Universe};
-use crate::paxos::spans::ALL;
-use crate::paxos::{
+use synod_checker::engine::symbolic::Marks;
+use synod_checker::engine::universe::{CoreId, MessageId, Universe};
+use synod_paxos::spans::ALL;
+use synod_paxos::{
     Answer, Leader, Message, Node, Role, Rulebook, Stance, Start, State, Timer, leader,
 };
+
+use super::application::Tally;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -131,14 +131,12 @@ impl Matrix {
         Feature::ALL.into_iter().filter(move |it| self.meet(*it, *it))
     }
 
-    #[cfg(test)]
     pub fn union(mut self, other: Matrix) -> Matrix {
         self.0.iter_mut().zip(other.0).for_each(|(row, more)| *row |= more);
         self
     }
 
     /// The pairs that have not met.
-    #[cfg(test)]
     pub fn empty_cells(&self) -> Vec<(Feature, Feature)> {
         let pairs = Feature::ALL.into_iter().flat_map(|one| Feature::ALL.map(|other| (one, other)));
         pairs.filter(|(one, other)| one < other && !self.meet(*one, *other)).collect()

@@ -6,13 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::application::Applied;
-use super::facts::{Fact, Facts, Memory, RequestName};
-use crate::model::checker::engine::observe::Judged;
-use crate::paxos::{
+use synod_checker::engine::observe::Judged;
+use synod_paxos::{
     AcceptorId, AcceptorSet, Answer, Ballot, Command, Decree, Done, Executor, Instance, LeaderId,
     Members, Outcome, Refusal, RequestId, Snapshot, Vote,
 };
+
+use super::application::Applied;
+use super::facts::{Fact, Facts, Memory, RequestName};
 
 // Properties about agreement, the memory of acceptors, and the execution of decrees.
 
@@ -729,8 +730,9 @@ fn is_chosen(chosen: &[Choice<'_>], instance: Instance, decree: &Decree) -> bool
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::{ClientId, Command, Quorums};
+
     use super::*;
-    use crate::paxos::{ClientId, Command, Quorums};
 
     fn members() -> Members {
         Members::new(vec![0.into()], vec![1.into()], Quorums::Majority).unwrap()

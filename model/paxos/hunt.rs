@@ -6,6 +6,15 @@ use std::time::{Duration, Instant};
 
 use num_bigint::BigUint;
 use stateright::{Expectation, Model};
+use synod_checker::engine::bridge::Bridge;
+use synod_checker::engine::explicit::{Until, explore_up_to};
+use synod_checker::engine::liveness::fairness;
+use synod_checker::engine::observe::{Monitor, Scope};
+use synod_checker::engine::run::{Run, RunStep};
+use synod_checker::engine::symbolic::Symbolic;
+use synod_checker::engine::symmetry::Symmetry;
+use synod_checker::engine::universe::{DiskModel, Universe};
+use synod_paxos::{Members, Node, Rulebook};
 
 use super::acceptor_symmetry::symmetry_for;
 use super::backend::Backend;
@@ -17,15 +26,6 @@ use super::refinement::{STATES, STEPS, steps_of};
 use super::stock::{self, StockHunt};
 use super::system::System;
 use super::trace::{InWords, Trace};
-use crate::model::checker::engine::bridge::Bridge;
-use crate::model::checker::engine::explicit::{Until, explore_up_to};
-use crate::model::checker::engine::liveness::fairness;
-use crate::model::checker::engine::observe::{Monitor, Scope};
-use crate::model::checker::engine::run::{Run, RunStep};
-use crate::model::checker::engine::symbolic::Symbolic;
-use crate::model::checker::engine::symmetry::Symmetry;
-use crate::model::checker::engine::universe::{DiskModel, Universe};
-use crate::paxos::{Members, Node, Rulebook};
 
 #[derive(Debug)]
 pub struct Hunt {

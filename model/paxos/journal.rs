@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::paxos::{Instance, Record, Standing, Storage, Vote, runs_of};
+use synod_paxos::{Instance, Record, Standing, Storage, Vote, runs_of};
 
 /// Adds records to a journal. It keeps their [`Standing`], the last snapshot and state machine, and the last votes that
 /// are not trimmed. Equal contents give equal records.
-pub(crate) fn append(journal: Option<&Storage>, more: &Storage) -> Storage {
+pub fn append(journal: Option<&Storage>, more: &Storage) -> Storage {
     let mut standing = Standing::default();
     let mut votes: BTreeMap<u32, BTreeMap<Instance, Vote>> = BTreeMap::new();
     let mut snapshot = None;

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
+use synod_checker::engine::observe::Judged;
+use synod_paxos::{ClientId, Instance, Members, RequestId};
 
 use super::facts::{Fact, Facts};
-use crate::model::checker::engine::observe::Judged;
-use crate::paxos::{ClientId, Instance, Members, RequestId};
 
 /// The sequential specification is a log that appends each command once. The reply to a command is the number of
 /// commands that are before it in the log.
@@ -170,8 +170,9 @@ pub(super) fn read_goes_back(_: &Members, facts: &Facts) -> Judged<String> {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::{Answer, ClientId, Done, Instance, Quorums};
+
     use super::*;
-    use crate::paxos::{Answer, ClientId, Done, Instance, Quorums};
 
     fn id(client: u64) -> RequestId {
         RequestId { client: ClientId::original(client.into()), sequence: 0 }

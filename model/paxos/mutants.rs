@@ -6,20 +6,21 @@
 
 use std::borrow::Cow;
 
-use super::error::CheckError;
-use crate::model::checker::engine::universe::DiskModel;
-use crate::paxos::executor::Sessions;
-use crate::paxos::leader::command_queue::CommandQueue;
-use crate::paxos::leader::promise_pages::PromisePages;
-use crate::paxos::learner::Learner;
-use crate::paxos::limits::MAX_COMMAND;
-use crate::paxos::pieces::Pieces;
-use crate::paxos::spans::ALL;
-use crate::paxos::{
+use synod_checker::engine::universe::DiskModel;
+use synod_paxos::executor::Sessions;
+use synod_paxos::leader::command_queue::CommandQueue;
+use synod_paxos::leader::promise_pages::PromisePages;
+use synod_paxos::learner::Learner;
+use synod_paxos::limits::MAX_COMMAND;
+use synod_paxos::pieces::Pieces;
+use synod_paxos::spans::ALL;
+use synod_paxos::{
     AcceptorId, AcceptorSet, Adopted, AfterRefusal, Answer, Batch, Block, Decree, Done, Epoch,
     Executor, Instance, LeaderId, Limits, Message, Outcome, PAXOS, Record, Refusal, Rejected,
     RequestId, Retention, Rulebook, Rules, Stance, Storage, Unknown, Vote, leader,
 };
+
+use super::error::CheckError;
 
 pub type Origin = (&'static str, &'static [Mutant]);
 
@@ -86,7 +87,7 @@ pub const SOUND: Mutant = Mutant {
 };
 
 impl Mutant {
-    pub(crate) fn misnamed(&self, missing: &'static str) -> CheckError {
+    pub fn misnamed(&self, missing: &'static str) -> CheckError {
         CheckError::Misnamed { mutant: self.name, missing }
     }
 }

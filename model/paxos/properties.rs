@@ -5,6 +5,9 @@
 
 use std::fmt;
 
+use synod_checker::engine::observe::{Judged, Scope};
+use synod_paxos::Members;
+
 use super::application::{
     done_but_missing, half_applied, not_once, piece_is_dropped, read_is_ahead,
 };
@@ -19,8 +22,6 @@ use super::linearizability::{
     what_reads_must_see,
 };
 use super::progress;
-use crate::model::checker::engine::observe::{Judged, Scope};
-use crate::paxos::Members;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

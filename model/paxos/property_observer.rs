@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use stateright::actor::Id;
+use synod_checker::engine::observe::{Judged, Monitor, Observer, Remember, Scope};
+use synod_checker::engine::replay::{Replay, Replayed};
+use synod_checker::engine::universe::Universe;
+use synod_paxos::{Limits, Members, Message, Node, Role, Rulebook, State, Storage, Timer};
 
 use super::acceptor_symmetry::AcceptorSymmetry;
 use super::facts::{Fact, Facts, Observed, Place, Topic, said};
 use super::progress::{self, unbounded::Unbounded};
 use super::properties::{Kind, Property, StepSeen};
 use super::system::Bounds;
-use crate::model::checker::engine::observe::{Judged, Monitor, Observer, Remember, Scope};
-use crate::model::checker::engine::replay::{Replay, Replayed};
-use crate::model::checker::engine::universe::Universe;
-use crate::paxos::{Limits, Members, Message, Node, Role, Rulebook, State, Storage, Timer};
 
 #[derive(Debug)]
 pub struct PropertyObserver {

@@ -8,7 +8,6 @@ use num_bigint::BigUint;
 use serde::{Deserialize, Serialize};
 
 use super::backend::Backend;
-#[cfg(feature = "full")]
 use super::features::Matrix;
 use super::progress;
 use super::properties::Property;
@@ -33,7 +32,6 @@ pub struct Report {
     pub nodes: Option<usize>,
     pub peak_nodes: Option<usize>,
     /// The features that meet. Only checks of quick systems with a member's settings fill it, on decision diagrams.
-    #[cfg(feature = "full")]
     pub matrix: Matrix,
     pub elapsed: Duration,
     /// True if the back end visited every reachable state. A check that did not visit every reachable state proves
@@ -48,7 +46,7 @@ pub struct Outcome {
     pub verdict: Verdict,
     /// The number of states or steps in which the property had something to judge. With decision diagrams, this field
     /// counts distinct sets of facts. For details of the count, see
-    /// [`Monitor::looked`](crate::model::checker::engine::observe::Monitor::looked).
+    /// [`Monitor::looked`](synod_checker::engine::observe::Monitor::looked).
     pub looked: u64,
     pub counterexample: Option<Trace>,
 }
@@ -92,7 +90,7 @@ impl fmt::Display for Verdict {
 }
 
 impl Outcome {
-    pub(crate) fn new(
+    pub fn new(
         system: &System,
         property: &'static Property,
         holds: bool,
@@ -128,7 +126,6 @@ impl Report {
             depth: None,
             nodes: None,
             peak_nodes: None,
-            #[cfg(feature = "full")]
             matrix: Matrix::default(),
             elapsed: Duration::ZERO,
             complete: true,

@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use synod_base::text::grouped;
+use synod_paxos::Timer;
+
 use super::system::{Bounds, LeftOut, System};
 use super::systems::{LARGEST, systems};
-use crate::paxos::Timer;
-use crate::text::grouped;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Measured {

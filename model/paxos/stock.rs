@@ -15,15 +15,15 @@ use std::time::Duration;
 
 use stateright::actor::{ActorModel, ActorModelAction, ActorModelState, Envelope, Id, Network};
 use stateright::{Checker, Expectation, HasDiscoveries, Model, Path};
+use synod_checker::engine::bridge::{Numbered, numbered_properties};
+use synod_checker::engine::observe::Judged;
+use synod_paxos::{Members, Message, Node, Rulebook, Saving, Timer};
 
 use super::error::CheckError;
 use super::facts::{Facts, Observed, Topic, said};
 use super::properties::{Kind, Property};
 use super::system::{Bounds, Crashes, System};
 use super::trace::{Trace, TraceStep, event_of, finding, in_words, newly_saved};
-use crate::model::checker::engine::bridge::{Numbered, numbered_properties};
-use crate::model::checker::engine::observe::Judged;
-use crate::paxos::{Members, Message, Node, Rulebook, Saving, Timer};
 
 pub type Action = ActorModelAction<Message, Timer, ()>;
 
@@ -56,7 +56,7 @@ pub type Stock<R> = ActorModel<Node<R>, Config>;
 pub type StockState<R> = ActorModelState<Node<R>>;
 
 impl System {
-    /// Creates the model of the system under the rules of [`crate::paxos::Paxos`] or of a mutant, with all properties
+    /// Creates the model of the system under the rules of [`synod_paxos::Paxos`] or of a mutant, with all properties
     /// of the system.
     pub fn model<R: Rulebook>(&'static self, rulebook: &R) -> Result<Stock<R>, CheckError> {
         self.model_of(rulebook, self.properties())
@@ -80,7 +80,7 @@ impl System {
         let held = properties.map(|property| HeldTo { property, looked: Arc::default() }).collect();
         let names =
             expected.into_iter().map(|(property, expectation)| (expectation, property.name));
-        let properties = numbered_properties(names);
+        let properties = numbered_properties::<Config, _>(names);
         let config = Config { system: self, members, held };
         let mut model = ActorModel::new(config, ())
             .actors(nodes)
@@ -121,10 +121,10 @@ fn judge<R: Rulebook>(
     property.judge(&model.cfg.members, &facts(model, state, property.topics))
 }
 
-impl<R: Rulebook> Numbered for Stock<R> {
-    fn holds(&self, number: usize, state: &StockState<R>) -> bool {
-        let Some(HeldTo { property, looked }) = self.cfg.held.get(number) else { return true };
-        let judged = judge(property, self, state);
+impl<R: Rulebook> Numbered<Stock<R>> for Config {
+    fn holds(model: &Stock<R>, number: usize, state: &StockState<R>) -> bool {
+        let Some(HeldTo { property, looked }) = model.cfg.held.get(number) else { return true };
+        let judged = judge(property, model, state);
         looked.fetch_add(u64::from(judged.is_something()), Ordering::Relaxed);
         judged.is_found() == (property.kind == Kind::Sometimes)
     }

@@ -5,6 +5,17 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use stateright::actor::{Id, model_timeout};
+use synod_base::text::counted;
+use synod_checker::engine::universe::{DiskModel, Faults, Universe};
+use synod_machine::Machine;
+use synod_machine::kv::KvCommand;
+use synod_paxos::Ballot;
+use synod_paxos::budget::NoBudget;
+use synod_paxos::{
+    Acceptor, AcceptorId, AnyStateMachine, Client, ClientId, Command, DiskId, Instance, Leader,
+    LeaderId, Limits, Members, MembersError, Node, Participant, Quorums, Reductions, RequestId,
+    Role, Roster, Rulebook, Saving, Script, Session, Setup, Start, Switch, Timer, Timing,
+};
 
 use super::application::{Kept, piece};
 use super::error::CheckError;
@@ -12,17 +23,6 @@ use super::facts::Place;
 use super::facts::Topic;
 use super::journal::append;
 use super::properties::{Kind, PROPERTIES, Property};
-use crate::machine::Machine;
-use crate::machine::kv::KvCommand;
-use crate::model::checker::engine::universe::{DiskModel, Faults, Universe};
-use crate::paxos::Ballot;
-use crate::paxos::budget::NoBudget;
-use crate::paxos::{
-    Acceptor, AcceptorId, AnyStateMachine, Client, ClientId, Command, DiskId, Instance, Leader,
-    LeaderId, Limits, Members, MembersError, Node, Participant, Quorums, Reductions, RequestId,
-    Role, Roster, Rulebook, Saving, Script, Session, Setup, Start, Switch, Timer, Timing,
-};
-use crate::text::counted;
 
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderBounds {
@@ -208,7 +208,7 @@ impl System {
     }
 
     /// Creates the actors of the system, which use the given model of the disk. The actors follow the rules of
-    /// [`crate::paxos::Paxos`] or of a mutant. The function also returns the members of the cluster.
+    /// [`synod_paxos::Paxos`] or of a mutant. The function also returns the members of the cluster.
     pub fn universe<R: Rulebook>(
         &self,
         rulebook: &R,
@@ -259,7 +259,7 @@ impl ClientBounds {
 }
 
 impl Bounds {
-    pub(crate) fn faults(&self, machine: DiskModel) -> Faults {
+    pub fn faults(&self, machine: DiskModel) -> Faults {
         let Crashes { who, total } = self.crashes;
         let actors = self.leaders.len() + usize::from(self.acceptors) + self.clients.len();
         let may_crash = |i: usize| who.contains(&self.name(Id::from(i)).as_str());

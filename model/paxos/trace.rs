@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 
 use stateright::actor::{ActorModelAction, Id};
+use synod_checker::engine::bridge::Words;
+use synod_checker::engine::replay::Replay;
+use synod_checker::engine::run::{Run, RunStep};
+use synod_checker::engine::universe::{Event, Universe};
+use synod_paxos::{Members, Message, Node, Rulebook, Storage, Timer};
 
 use super::error::CheckError;
 use super::properties::{Kind, Property};
 use super::property_observer::{PropertyObserver, RunJudge};
 use super::system::{Bounds, System};
-use crate::model::checker::engine::bridge::Words;
-use crate::model::checker::engine::replay::Replay;
-use crate::model::checker::engine::run::{Run, RunStep};
-use crate::model::checker::engine::universe::{Event, Universe};
-use crate::paxos::{Members, Message, Node, Rulebook, Storage, Timer};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceStep {

@@ -1,13 +1,14 @@
 //! Explores systems by random walks. Random walks are for systems with too many states to visit them all.
 
+use synod_checker::engine::swarm::{Swarmed, Walks, swarm};
+use synod_checker::engine::universe::DiskModel;
+use synod_paxos::Rulebook;
+
 use super::error::CheckError;
 use super::properties::{Kind, Property};
 use super::property_observer::watch;
 use super::system::System;
 use super::trace::Trace;
-use crate::model::checker::engine::swarm::{Swarmed, Walks, swarm};
-use crate::model::checker::engine::universe::DiskModel;
-use crate::paxos::Rulebook;
 
 /// The result of exploring a system by random walks. Random walks can never show that a property holds.
 #[derive(Debug)]

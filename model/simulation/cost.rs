@@ -12,6 +12,9 @@ use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use serde::Serialize;
+use synod_machine::Machine;
+use synod_machine::kv::TooLong;
+use synod_paxos::Node;
 use thiserror::Error;
 
 use super::cluster::endpoint::{Endpoint, Place, Sent, Topology, address};
@@ -26,14 +29,11 @@ use crate::env::{Clock, Environment};
 use crate::host::Host;
 use crate::host::prepared::Prepared;
 use crate::load::{KEYS, LoadGenerator, puts};
-use crate::machine::Machine;
-use crate::machine::kv::TooLong;
 use crate::member::{Installation, MemberError, PreparedRole};
 use crate::membership::OLDEST_VERSION;
 use crate::membership::party::Party;
 use crate::model::lab::bench::Datagrams;
 use crate::net::pump::{Queue, Received, Turn};
-use crate::paxos::Node;
 use crate::storage::journal::disk::DiskJournal;
 use crate::wire::datagram::Datagram;
 

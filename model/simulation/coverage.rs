@@ -11,18 +11,18 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use serde::Serialize;
+use synod_checker::engine::local_states::{LocalStateId, Start, State, Steps};
+use synod_checker::engine::run::RunStep;
+use synod_checker::engine::swarm::{CRASH_ONE_IN, any_step};
+use synod_checker::engine::universe::{DiskModel, Stimulus, Universe};
+use synod_paxos::{Node, Paxos};
+use synod_systems::error::CheckError;
+use synod_systems::system::System;
 
 use super::cluster::environment::Time;
 use super::cluster::links::Links;
 use super::random::magnitude;
 use super::scenario::hardware::{draw_network, draw_noise};
-use crate::model::checker::engine::local_states::{LocalStateId, Start, State, Steps};
-use crate::model::checker::engine::run::RunStep;
-use crate::model::checker::engine::swarm::{CRASH_ONE_IN, any_step};
-use crate::model::checker::engine::universe::{DiskModel, Stimulus, Universe};
-use crate::model::paxos::error::CheckError;
-use crate::model::paxos::system::System;
-use crate::paxos::{Node, Paxos};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Choice {

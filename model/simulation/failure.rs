@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::paxos::Instance;
+use synod_paxos::Instance;
 
 /// A property that is violated, and a description of the violation.
 pub type Broken = (&'static str, String);

@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use synod_paxos::Limits;
+use synod_systems::mutants::{Mutant, mutants};
+use synod_systems::systems::system;
+
 use super::cluster::settings::SLOW_SYNC;
 use super::failure::Failure;
 use super::faults::fault::Fault;
@@ -10,9 +14,6 @@ use super::scenario::{Scenario, Theme};
 use super::{Options, Simulator};
 use crate::host::time_slice::SLICE;
 use crate::model::lab::chaos::plan::Mistake;
-use crate::model::paxos::mutants::{Mutant, mutants};
-use crate::model::paxos::systems::system;
-use crate::paxos::Limits;
 
 /// Mutants that make no difference as long as no leader makes a snapshot.
 const OF_SNAPSHOTS: [&str; 6] = [

@@ -47,6 +47,10 @@ pub mod trace;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use synod_base::text::of_panic;
+use synod_checker::story::Story;
+use synod_paxos::{Ballot, Instance, Rules};
+
 use self::checkers::progress::bound;
 use self::checkers::steps::Cases;
 use self::cluster::Variant;
@@ -57,10 +61,7 @@ use self::failure::Failure;
 use self::mutants::ShellFault;
 use self::run::World;
 use self::scenario::Scenario;
-use super::checker::story::Story;
 use super::lab::chaos::verdict::Exchange;
-use crate::paxos::{Ballot, Instance, Rules};
-use crate::text::of_panic;
 
 /// The mutant and the trace of a run.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,9 +1,9 @@
-//! The messages of which the [proof of progress](crate::proof::progress) assumes that they arrive if they are repeated.
+//! The messages of which the [proof of progress](synod_proofs::progress) assumes that they arrive if they are repeated.
 
 use std::ops::Range;
 
-use crate::paxos::spans::span;
-use crate::paxos::{Instance, Message};
+use synod_paxos::spans::span;
+use synod_paxos::{Instance, Message};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Repeatable {

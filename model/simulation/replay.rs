@@ -11,6 +11,14 @@ use std::time::Duration;
 use rustc_hash::{FxBuildHasher, FxHashSet};
 use serde::Serialize;
 use stateright::actor::{Actor, Command, Out};
+use synod_checker::story::Story;
+use synod_paxos::budget::{Budget, Work};
+use synod_paxos::epoch::actor_id::id_of;
+use synod_paxos::spans::span;
+use synod_paxos::{
+    Acceptor, Ballot, Batch, DecreeRef, Instance, Leader, MembersError, Message, Node, Record,
+    Reductions, Role, Saving, Setup, Standing, State, Storage, Switch, Vote,
+};
 
 use super::checkers::steps::EpochChecker;
 use super::cluster::past::Past;
@@ -24,14 +32,6 @@ use crate::env::Environment;
 use crate::host::actor::HostedActor;
 use crate::membership::identity::ClusterIdentity;
 use crate::membership::party::Party;
-use crate::model::checker::story::Story;
-use crate::paxos::budget::{Budget, Work};
-use crate::paxos::epoch::actor_id::id_of;
-use crate::paxos::spans::span;
-use crate::paxos::{
-    Acceptor, Ballot, Batch, DecreeRef, Instance, Leader, MembersError, Message, Node, Record,
-    Reductions, Role, Saving, Setup, Standing, State, Storage, Switch, Vote,
-};
 use crate::storage::recording::{
     Digest, Interruption, MOST, RecordedBlock, RecordedInput, RecordingError, RecordingName,
 };
@@ -675,13 +675,13 @@ mod tests {
     use std::sync::Arc;
 
     use stateright::actor::Command;
+    use synod_paxos::{AcceptorId, Ballot, Decree, Instance, LeaderId, Message, Storage};
 
     use super::*;
     use crate::env::Environment;
+    use crate::fixtures::common::identity_of;
     use crate::model::lab::cleanup::Scratch;
-    use crate::paxos::{AcceptorId, Ballot, Decree, Instance, LeaderId, Message, Storage};
     use crate::storage::recording::Recorder;
-    use crate::tests::common::identity_of;
     use crate::wire::me::Me;
 
     #[test]

@@ -9,17 +9,20 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
+use synod_checker::story;
+use synod_checker::story::{Cell, Frame, Picture, Story, Verdict};
+use synod_paxos::{Instance, Members, MembersError, Message, Record};
+use synod_systems::explorer::picture;
+use synod_systems::explorer::story::held_of;
+use synod_systems::facts::{Fact, Facts};
+use synod_systems::findings::chosen;
+
 use super::checkers::steps::checked_properties;
 use super::cluster::traced::{Cause, TraceLevel, TracedStep, shown_around};
 use super::cluster::watched::Step;
 use super::failure::Failure;
 use crate::config::ClusterConfig;
 use crate::membership::party::Party;
-use crate::model::checker::story;
-use crate::model::checker::story::{Cell, Frame, Held, Picture, Story, Verdict};
-use crate::model::paxos::facts::{Fact, Facts};
-use crate::model::paxos::findings::chosen;
-use crate::paxos::{Instance, Members, MembersError, Message, Record};
 
 #[derive(Debug)]
 pub(super) enum Tracer {
@@ -209,7 +212,7 @@ impl StoryBuilder {
 
     fn lose_sight_of(&mut self, role: Party) {
         if let Some(now) = self.lane(role).and_then(|lane| self.now.get_mut(lane)) {
-            *now = Picture::not_recorded(matches!(role, Party::Acceptor(_)));
+            *now = picture::not_recorded(matches!(role, Party::Acceptor(_)));
         }
     }
 
@@ -332,7 +335,7 @@ impl StoryBuilder {
             let Some(members) = self.members.get(epoch) else { continue };
             let mut all = chosen(members, votes);
             all.retain(|(instance, ..)| self.ends.get(epoch).is_none_or(|end| instance < end));
-            cells.extend(all.iter().map(Cell::of_choice));
+            cells.extend(all.iter().map(picture::cell_of_choice));
         }
         cells
     }
@@ -379,7 +382,7 @@ impl StoryBuilder {
                 shown.end.0 - 1
             ),
             actors: self.parties.iter().map(ToString::to_string).collect(),
-            properties: checked_properties().map(|property| Held::of(property, false)).collect(),
+            properties: checked_properties().map(|property| held_of(property, false)).collect(),
             frames: self.frames.into_iter().map(|(_, frame)| frame).collect(),
             ..Story::default()
         };
@@ -390,7 +393,7 @@ impl StoryBuilder {
 
 fn not_started(party: &Party) -> Picture {
     match party {
-        Party::Acceptor(_) => Picture::no_acceptor(),
+        Party::Acceptor(_) => picture::no_acceptor(),
         Party::Leader(_) | Party::Client => Picture::no_leader(),
     }
 }
@@ -424,9 +427,10 @@ fn bearing(message: &Message, at: Instance) -> Bearing {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::{AcceptorId, Ballot};
+
     use super::*;
     use crate::model::simulation::cluster::endpoint::Sent;
-    use crate::paxos::{AcceptorId, Ballot};
     use crate::wire::{Header, encode_one};
 
     /// After a failed turn, the trace must show only those messages that were really sent.

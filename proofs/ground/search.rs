@@ -12,7 +12,7 @@ use indexmap::{IndexMap, IndexSet};
 use rustc_hash::{FxBuildHasher, FxHashSet};
 
 use super::{Atom, Clause, Instance, Literal, Problem, Proof, ProofError, Symbol, Term};
-use crate::proof::logic::{Relation, Sort};
+use crate::logic::{Relation, Sort};
 
 /// The maximum number of instances of a clause that the search adds in one round.
 const AT_A_TIME: usize = 8;

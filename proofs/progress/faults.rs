@@ -2,10 +2,10 @@
 
 use super::progress;
 use super::vocabulary::*;
-use crate::proof::logic::{Formula, Relation, equal, exists, forall};
-use crate::proof::spec::Specification;
-use crate::proof::spec::actions::adds;
-use crate::proof::spec::faults::{ALWAYS, Fault, change, weaken};
+use crate::logic::{Formula, Relation, equal, exists, forall};
+use crate::spec::Specification;
+use crate::spec::actions::adds;
+use crate::spec::faults::{ALWAYS, Fault, change, weaken};
 
 /// The primary has asked another leader to take over, which has never campaigned.
 static HANDOVER_FAILED: Relation = Relation::new("handover_failed", &[]);

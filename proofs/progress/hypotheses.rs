@@ -1,10 +1,10 @@
 //! What the proof of progress takes as given about a whole run.
 
 use super::vocabulary::*;
-use crate::proof::limit::{Basis, Hypothesis};
-use crate::proof::logic::{Formula, exists, forall};
-use crate::proof::spec::Named;
-use crate::proof::spec::invariant::named;
+use crate::limit::{Basis, Hypothesis};
+use crate::logic::{Formula, exists, forall};
+use crate::spec::Named;
+use crate::spec::invariant::named;
 
 pub(super) fn hypotheses() -> Vec<Hypothesis> {
     let groups = [

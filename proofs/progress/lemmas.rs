@@ -2,9 +2,9 @@
 
 use super::tenure::is_needless;
 use super::vocabulary::*;
-use crate::proof::limit::Lemma;
-use crate::proof::logic::{Formula, exists, forall};
-use crate::proof::spec::invariant::named;
+use crate::limit::Lemma;
+use crate::logic::{Formula, exists, forall};
+use crate::spec::invariant::named;
 
 pub(super) fn lemmas() -> Vec<Lemma> {
     vec![is_elected(), decides(), stops_only_when_idle(), dequeues(), chooses(), tells_others()]

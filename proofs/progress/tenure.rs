@@ -3,13 +3,14 @@
 //! Nothing here says that the leader does anything. That is left to the [hypotheses](super::hypotheses).
 
 use super::vocabulary::*;
-use crate::proof::logic::{Formula, Var, equal, exists, forall};
-use crate::proof::spec::actions::{action, adds, adds_one, guard};
-use crate::proof::spec::invariant::named;
-use crate::proof::spec::{Action, Change, Guard, Named};
+use crate::logic::{Formula, Var, equal, exists, forall};
+use crate::spec::actions::{action, adds, adds_one, guard};
+use crate::spec::invariant::named;
+use crate::spec::{Action, Change, Guard, Named};
 
 const RULES: &str = "src/paxos/rules.rs";
-const LEADER_CODE: &str = "src/paxos/leader/mod.rs";
+const PROPOSING: &str = "src/paxos/leader/proposing.rs";
+const LEARNING: &str = "src/paxos/leader/learning.rs";
 const ELECTION: &str = "src/paxos/leader/election.rs";
 const PENDING: &str = "src/paxos/leader/pending.rs";
 
@@ -44,7 +45,7 @@ fn is_gap() -> Guard {
     guard(
         "it is a gap",
         "phase 1 forces a decree, or a no-op, only in a gap",
-        &[(LEADER_CODE, "let gap = self.gaps.contains(&instance.0).then_some(Decree::Noop);")],
+        &[(PROPOSING, "let gap = self.gaps.contains(&instance.0).then_some(Decree::Noop);")],
         GAP.of([I]),
     )
 }
@@ -55,7 +56,7 @@ fn is_unknown() -> Guard {
         "a command gets no instance whose decree the leader knows",
         &[
             (ELECTION, "gaps.contains(&instance.0) && !learner.knows(*instance)"),
-            (LEADER_CODE, "if !learner.knows(instance) {"),
+            (PROPOSING, "if learner.knows(instance) {"),
         ],
         !KNOWS.of([I]),
     )
@@ -168,7 +169,7 @@ fn propose_command() -> Action {
         guard(
             "no instance is passed over",
             "each earlier instance is a gap, or has a proposal, or is decided",
-            &[(LEADER_CODE, "primary.next = instance.next();")],
+            &[(PROPOSING, "primary.next = instance.next();")],
             forall([J], EARLIER.of([J, I]).implies(is_attended(J))),
         ),
         is_unknown(),
@@ -199,7 +200,7 @@ fn of_the_log() -> Vec<Action> {
     let is_known = guard(
         "it is decided",
         "the leader applies only what it knows to be chosen",
-        &[(LEADER_CODE, "'log: for (first, decrees) in learner.blocks(")],
+        &[(LEARNING, "'log: for (first, decrees) in learner.blocks(")],
         KNOWS.of([I]),
     );
     vec![

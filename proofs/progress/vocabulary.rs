@@ -1,8 +1,8 @@
 //! The relations and variables of the proof of progress. "The leader" is the one whose ballot stays the highest.
 
-pub use crate::proof::chain::LEADER;
-use crate::proof::logic::{Relation, Var};
-pub use crate::proof::spec::vocabulary::{
+pub use crate::chain::LEADER;
+use crate::logic::{Relation, Var};
+pub use crate::spec::vocabulary::{
     EARLIER, I, INSTANCE, J, K, MEMBER1, MEMBER2, N, NODE, P, Q, QUORUM1, QUORUM2, V, VALUE,
 };
 

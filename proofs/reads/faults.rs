@@ -1,9 +1,9 @@
 //! Bugs with which a read misses a write. Each has the name of a mutant of the code.
 
 use super::{BEGAN, CLEARED, CONFIRMED, R, S, reads};
-use crate::proof::logic::exists;
-use crate::proof::spec::faults::{ALWAYS, Fault, weaken};
-use crate::proof::spec::vocabulary::{B, J, MEMBER2, N};
+use crate::logic::exists;
+use crate::spec::faults::{ALWAYS, Fault, weaken};
+use crate::spec::vocabulary::{B, J, MEMBER2, N};
 
 pub static FAULTS: [Fault; 6] = [
     Fault {

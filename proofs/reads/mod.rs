@@ -4,7 +4,7 @@
 //! It adds the steps of a read to the specification of Paxos, whose actions go on meanwhile. An answer names the end of the
 //! log that it shows, so "a read sees instance `i`" means that this end is after `i`.
 
-#[cfg(feature = "full")]
+#[cfg(feature = "prover")]
 pub(super) mod faults;
 
 use super::logic::{Element, Formula, Relation, Sort, Var, equal, exists, forall};

@@ -8,7 +8,7 @@
 use super::invariant::all_voted;
 use super::vocabulary::*;
 use super::{Action, Change, Effect, Guard, Named};
-use crate::proof::logic::{Formula, Relation, Var, equal, forall};
+use crate::logic::{Formula, Relation, Var, equal, forall};
 
 type Upheld = &'static [(&'static str, &'static str)];
 
@@ -66,7 +66,8 @@ fn submit() -> Action {
 const RULES: &str = "src/paxos/rules.rs";
 const ACCEPTOR: &str = "src/paxos/acceptor.rs";
 const ELECTION: &str = "src/paxos/leader/election.rs";
-const LEADER: &str = "src/paxos/leader/mod.rs";
+const PROPOSING: &str = "src/paxos/leader/proposing.rs";
+const CATCH_UP: &str = "src/paxos/leader/catch_up.rs";
 const LEARNER: &str = "src/paxos/learner.rs";
 
 fn promise() -> Action {
@@ -130,8 +131,8 @@ fn one_proposal() -> Guard {
         &[
             (ELECTION, "step.save(Record::Round(ballot.round));"),
             (RULES, "fn last_round("),
-            (LEADER, "primary.next = instance.next();"),
-            (LEADER, "(step.rules.proposes_chosen)(primary.is_outvoted)"),
+            (PROPOSING, "primary.next = instance.next();"),
+            (CATCH_UP, "(step.rules.proposes_chosen)(primary.is_outvoted)"),
         ],
         forall([W], !PROPOSED.of([B, I, W])),
     )
@@ -155,8 +156,8 @@ fn propose() -> Action {
             "it was asked for",
             "the value was submitted, or is the no-op (PMS 2.1, PMS 3)",
             &[
-                (LEADER, "primary.pending.open_next(executor, step, open)"),
-                (LEADER, "then_some(Decree::Noop)"),
+                (PROPOSING, "primary.pending.open_next(executor, step, open)"),
+                (PROPOSING, "then_some(Decree::Noop)"),
             ],
             SUBMITTED.of([V]) | equal(V, NOOP),
         ),
@@ -208,13 +209,13 @@ fn propose_chosen() -> Action {
             "a quorum has promised",
             "all of a phase-1 quorum have promised this ballot, even if their promises cover other \
              instances only: without one of them, nothing can be chosen under a lower ballot",
-            &[(LEADER, "let Stance::Primary(primary) = &state.stance else")],
+            &[(CATCH_UP, "let Stance::Primary(primary) = &state.stance else")],
             all_promised(),
         ),
         guard(
             "it is known to be chosen",
             "a leader has learned that the value was chosen (PMS 2.2, P2)",
-            &[(LEADER, "(step.rules.page)(&state.learner, from, until, limit)")],
+            &[(CATCH_UP, "(step.rules.page)(&state.learner, from, until, limit)")],
             LEARNED.of([I, V]),
         ),
     ];
@@ -262,7 +263,7 @@ fn learn() -> Action {
             "a quorum has voted",
             "all of a phase-2 quorum have voted for the value under one ballot (PMS 2.2, 2.3)",
             &[
-                (LEARNER, "match (rules.is_chosen)(members, voters) {"),
+                (LEARNER, "if (rules.is_chosen)(members, voters) {"),
                 (RULES, "is_chosen: Members::phase2"),
                 (RULES, "page: Learner::page"),
             ],

@@ -4,8 +4,8 @@
 
 use super::vocabulary::*;
 use super::{Action, Change, Effect, Specification, paxos};
-use crate::proof::logic::{Formula, equal, exists, forall};
-use crate::proof::{progress, reads};
+use crate::logic::{Formula, equal, exists, forall};
+use crate::{progress, reads};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Fault {
@@ -15,7 +15,7 @@ pub struct Fault {
     pub words: &'static str,
     /// The specification that has the fault.
     pub of: fn() -> Specification,
-    pub(in crate::proof) put: fn(&mut Specification),
+    pub(crate) put: fn(&mut Specification),
 }
 
 impl Fault {
@@ -26,20 +26,11 @@ impl Fault {
     }
 }
 
-pub(in crate::proof) fn change(
-    specification: &mut Specification,
-    action: &str,
-    put: impl Fn(&mut Action),
-) {
+pub(crate) fn change(specification: &mut Specification, action: &str, put: impl Fn(&mut Action)) {
     specification.actions.iter_mut().filter(|a| a.name == action).for_each(put);
 }
 
-pub(in crate::proof) fn weaken(
-    specification: &mut Specification,
-    action: &str,
-    guard: &str,
-    to: Formula,
-) {
+pub(crate) fn weaken(specification: &mut Specification, action: &str, guard: &str, to: Formula) {
     change(specification, action, |action| {
         for own in action.guards.iter_mut().filter(|own| own.named.name == guard) {
             own.named.formula = to.clone();
@@ -49,7 +40,7 @@ pub(in crate::proof) fn weaken(
 
 /// Adds an action by which an acceptor that recovers from a crash forgets its promises.
 fn forget_promises(specification: &mut Specification) {
-    let vars = [N, X].map(|var| crate::proof::logic::Var { index: 1, ..var });
+    let vars = [N, X].map(|var| crate::logic::Var { index: 1, ..var });
     let of = equal(vars[0], N);
     specification.actions.push(Action {
         name: "come back",
@@ -61,7 +52,7 @@ fn forget_promises(specification: &mut Specification) {
     });
 }
 
-pub(in crate::proof) const ALWAYS: Formula = Formula::And(Vec::new());
+pub(crate) const ALWAYS: Formula = Formula::And(Vec::new());
 
 /// The faults of all specifications.
 pub fn faults() -> impl Iterator<Item = &'static Fault> + Clone {

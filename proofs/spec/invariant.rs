@@ -2,7 +2,7 @@
 
 use super::Named;
 use super::vocabulary::*;
-use crate::proof::logic::{Formula, Var, equal, exists, forall};
+use crate::logic::{Formula, Var, equal, exists, forall};
 
 pub fn named(name: &'static str, words: &'static str, formula: Formula) -> Named {
     Named { name, words, formula }

@@ -19,7 +19,7 @@
 //! | `faults` | faulty versions of the specification, for which the proof must fail |
 
 pub(super) mod actions;
-#[cfg(feature = "full")]
+#[cfg(feature = "prover")]
 pub mod faults;
 pub(super) mod invariant;
 pub mod vocabulary;
@@ -105,7 +105,7 @@ pub const SMALL: [(Sort, Element); 6] =
     [(NODE, 3), (BALLOT, 3), (INSTANCE, 1), (VALUE, 2), (QUORUM1, 2), (QUORUM2, 2)];
 
 /// All specifications. No name of an action or a formula occurs in two, but for those of guards.
-#[cfg(feature = "full")]
+#[cfg(feature = "prover")]
 pub fn specifications() -> [Specification; 5] {
     use super::{chain, progress, reads};
     [paxos(), chain::chain(), reads::reads(), progress::highest_ballot(), progress::progress()]
@@ -142,13 +142,13 @@ impl Specification {
     }
 
     /// The axioms, with those of the base.
-    #[cfg(feature = "full")]
+    #[cfg(feature = "prover")]
     pub fn all_axioms(&self) -> impl Iterator<Item = &Named> {
         self.base.iter().flat_map(|base| &base.axioms).chain(&self.axioms)
     }
 
     /// The axioms and the invariant, with those of the base.
-    #[cfg(feature = "full")]
+    #[cfg(feature = "prover")]
     pub fn given(&self) -> impl Iterator<Item = &Named> {
         let of_base = self.base.iter().flat_map(|base| &base.invariant);
         self.all_axioms().chain(of_base).chain(&self.invariant)
@@ -162,7 +162,6 @@ impl Specification {
     /// Finds the first formal error that would change the meaning of the proof. A formal error is either a relation
     /// whose arguments have the wrong sorts, or a free variable. Apart from an action's own parameters, only
     /// [`vocabulary::NOOP`] may be a free variable.
-    #[cfg(test)]
     pub fn ill_formed(&self) -> Option<String> {
         let parts = [&self.axioms, &self.also, &self.invariant, &self.safety].into_iter().flatten();
         let parts = parts.chain(self.limit.formulas());
@@ -229,7 +228,6 @@ impl Action {
     }
 
     /// The first guard of the action that is false in this state, or `None` if the action is possible.
-    #[cfg(test)]
     pub fn unmet(&self, state: &Structure, values: &Valuation) -> Option<&Guard> {
         let met = |guard: &Guard| state.satisfies(&guard.named.formula, &mut values.clone());
         self.guards.iter().find(|guard| !met(guard))

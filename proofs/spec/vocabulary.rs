@@ -1,7 +1,7 @@
-//! The sorts, relations and variables of the specification. The table in [`crate::paxos`] maps the terms of the
+//! The sorts, relations and variables of the specification. The table in `src/paxos/lib.rs` maps the terms of the
 //! specification to the code, and `model/paxos/refinement` derives their values from the running actors.
 
-use crate::proof::logic::{Relation, Sort, Var};
+use crate::logic::{Relation, Sort, Var};
 
 /// The sort of acceptors.
 pub const NODE: Sort = Sort("node");

@@ -5,14 +5,15 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 
+use synod_machine::Machine;
+use synod_machine::kv::KvStore;
+use synod_paxos::AnyStateMachine;
+use synod_paxos::limits::{MAX_COMMAND, MAX_JOINED};
+
 use super::{command, main_of};
 use crate::advice::{ADVISER, Remedy};
 use crate::config::{ClusterConfig, MemberConfig};
-use crate::machine::Machine;
-use crate::machine::kv::KvStore;
 use crate::member::Member;
-use crate::paxos::AnyStateMachine;
-use crate::paxos::limits::{MAX_COMMAND, MAX_JOINED};
 use crate::storage::disk_machine::DiskError;
 use crate::wire::certificates::Certificates;
 

@@ -7,12 +7,12 @@ use std::time::{Duration, SystemTime};
 use clap::{Parser, Subcommand};
 use humantime::format_rfc3339_seconds;
 use serde_json::json;
+use synod_base::text::unknown;
 
 use super::config::{ConfigFile, duration};
 use super::output::{self, Exit, Verdict, fail, fail_by, grouped, say, table};
 use crate::config::check_name;
 use crate::config::key_file::{KeyEntry, KeyFile};
-use crate::text::unknown;
 use crate::wire::keys::{Access, Quota};
 
 /// Manage the secret keys that say who may read, write, or be a member.

@@ -6,9 +6,9 @@ use std::fmt::Display;
 use std::io::{self, Read};
 
 use serde::Serialize;
+use synod_machine::kv::{Bytes, MAX_ENTRY};
 
 use super::output::grouped;
-use crate::machine::kv::{Bytes, MAX_ENTRY};
 use crate::system::process::bytes_of;
 
 /// The argument that stands for the standard input.

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::Parser;
+use synod_paxos::Quorums;
 
 use super::output::{Bars, Exit, Verdict, fail, grouped, json, say, table, warn};
 use crate::demo::{
     Cluster, ClusterError, Config, DemoMember, DemoReport, Runtime, run as run_demo,
 };
-use crate::paxos::Quorums;
 
 /// Run a cluster in one process, on UDP sockets of the loopback interface, and show that it orders commands.
 ///

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Parser;
+use synod_machine::Machine;
 
 use super::config::{ConfigFile, listen_at, seconds};
 use super::node::listen;
@@ -14,7 +15,6 @@ use super::output::{Exit, Verdict, announce, fail, fail_by};
 use crate::client::SharedClient;
 use crate::config::{MAX_FILE, decode};
 use crate::gateway::{MAX_PASSWORD, serve};
-use crate::machine::Machine;
 
 /// The time for writing the replies to commands whose time has run out, when the gateway stops.
 const LAST_REPLIES: Duration = Duration::from_secs(1);

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Parser;
+use synod_paxos::AnyStateMachine;
 
 use super::Application;
 use super::bytes::for_shell;
@@ -21,7 +22,6 @@ use crate::config::{
 };
 use crate::env::Environment;
 use crate::member::Member;
-use crate::paxos::AnyStateMachine;
 use crate::storage::journal::segment::SEGMENT;
 use crate::storage::snapshots::SnapshotFile;
 use crate::system::files::sync_folder;

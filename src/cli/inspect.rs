@@ -7,6 +7,8 @@ use std::{io, thread};
 
 use clap::Parser;
 use serde::Serialize;
+use synod_base::text::counted;
+use synod_paxos::{Ballot, Decree, Instance, Record, Vote};
 
 use super::application::for_operator;
 use super::output::{Exit, Verdict, fail_by, grouped, json, say, table, warn, with_options};
@@ -14,10 +16,8 @@ use crate::env::folder::Directory;
 use crate::membership::Membership;
 use crate::membership::names::{NamedBallot, NamedRecord, Names};
 use crate::membership::party::ROLE_KINDS;
-use crate::paxos::{Ballot, Decree, Instance, Record, Vote};
 use crate::storage::epoch;
 use crate::storage::journal::disk::{Inspected, JournalError, inspect};
-use crate::text::counted;
 
 /// Show the contents of a journal, and check every byte of it. This command does not change the journals.
 ///

@@ -8,6 +8,10 @@ use std::time::Duration;
 use clap::Parser;
 use serde::Serialize;
 use serde_bytes::ByteBuf;
+use synod_machine::Machine;
+use synod_machine::batch::{KvCondition, KvOperation, KvResult};
+use synod_machine::kv::{Bytes, KvCommand, KvReply, MAX_KEY};
+use synod_paxos::{Answer, Done, Instance, Outcome, Unknown};
 
 use super::Application;
 use super::bytes::{self, JsonBytes, for_terminal, quoted, word};
@@ -16,10 +20,6 @@ use super::output::{Exit, Verdict, fail, fail_by, is_lost, json, say, say_bytes,
 use crate::client::driver::ClientError;
 use crate::client::{Client, RequestName};
 use crate::config::ClusterConfig;
-use crate::machine::Machine;
-use crate::machine::batch::{KvCondition, KvOperation, KvResult};
-use crate::machine::kv::{Bytes, KvCommand, KvReply, MAX_KEY};
-use crate::paxos::{Answer, Done, Instance, Outcome, Unknown};
 
 /// The options of all commands that send a request.
 #[derive(Debug, Parser)]
@@ -644,8 +644,9 @@ fn without_reply(command: &KvCommand) -> Shown {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::Rejected;
+
     use super::*;
-    use crate::paxos::Rejected;
 
     fn key() -> Bytes {
         b"k".to_vec()

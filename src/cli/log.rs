@@ -7,6 +7,11 @@ use std::{fmt, thread};
 use clap::Parser;
 use serde::Serialize;
 use serde_json::{Map, Value};
+use synod_machine::Machine;
+use synod_machine::batch::{KvCondition, KvOperation};
+use synod_machine::kv::KvCommand;
+use synod_paxos::pieces::Piece;
+use synod_paxos::{Decree, Instance};
 
 use super::bytes::{JsonBytes, word};
 use super::config::{ConfigFile, check_leader};
@@ -15,11 +20,6 @@ use crate::client::RequestName;
 use crate::client::cursor::{Cursor, Seen};
 use crate::client::status_client::{Endpoint, StatusClient, StatusError};
 use crate::config::ClusterConfig;
-use crate::machine::Machine;
-use crate::machine::batch::{KvCondition, KvOperation};
-use crate::machine::kv::KvCommand;
-use crate::paxos::pieces::Piece;
-use crate::paxos::{Decree, Instance};
 use crate::status::Page;
 
 /// Print the history of a running cluster: the chosen commands, instance by instance.
@@ -333,6 +333,7 @@ impl Part {
                 }
                 part
             }
+            _ => named("other"),
         }
     }
 
@@ -351,6 +352,7 @@ impl Part {
             KvCondition::Absent => "absent",
             KvCondition::Present => "present",
             KvCondition::Equal(_) => "equal",
+            _ => "other",
         };
         self.command += &format!(" if {name}");
         self.operands.insert("condition".to_owned(), name.into());
@@ -520,12 +522,26 @@ fn words(command: &KvCommand<&[u8]>, f: &mut fmt::Formatter<'_>) -> fmt::Result 
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::vec;
     use proptest::prelude::*;
     use serde_json::Value;
+    use synod_machine::kv::Bytes;
+    use synod_paxos::{Command, RequestId};
 
     use super::*;
-    use crate::machine::kv::{Bytes, commands};
-    use crate::paxos::{Command, RequestId};
+
+    /// Commands whose keys and values are text, or any bytes.
+    fn commands() -> impl Strategy<Value = KvCommand> {
+        let bytes = || prop_oneof![vec(any::<u8>(), 0..60), vec(0x20u8..0x7f, 0..60)];
+        let parts = (bytes(), proptest::option::of(bytes()), bytes(), any::<u64>());
+        (0..5, parts).prop_map(|(kind, (key, other, value, limit))| match kind {
+            0 => KvCommand::Get { key },
+            1 => KvCommand::Put { key, value },
+            2 => KvCommand::Delete { key },
+            3 => KvCommand::CompareAndSet { key, expected: other, value },
+            _ => KvCommand::List { prefix: key, after: other, limit },
+        })
+    }
 
     fn decree(payload: &[u8]) -> Decree {
         Decree::Command(Command {
@@ -581,7 +597,7 @@ mod tests {
 
         #[test]
         fn json_is_the_command_that_was_put_in(
-            made in prop_oneof![commands(any::<u8>()), commands(0x20u8..0x7f)],
+            made in commands(),
         ) {
             let (line, words) = shown(Machine::Kv, &made.encode().unwrap());
             prop_assert_eq!(command(&line), made);
@@ -590,7 +606,7 @@ mod tests {
 
         #[test]
         fn json_is_the_bytes_that_were_put_in(
-            payload in proptest::collection::vec(any::<u8>(), 0..60),
+            payload in vec(any::<u8>(), 0..60),
         ) {
             let (line, words) = shown(Machine::Ledger, &payload);
             prop_assert_eq!(&line["operation"], "propose");

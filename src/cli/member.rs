@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
+use synod_paxos::Quorums;
 
 use super::application::for_operator;
 use super::config::{AddressArgs, ConfigFile, seconds};
@@ -12,7 +13,6 @@ use super::output::{
 use crate::client::census::{ListedMember, ListedRole, MemberList, RoleState};
 use crate::client::change::{Change, ChangeError};
 use crate::config::{ClusterConfig, MemberConfig};
-use crate::paxos::Quorums;
 
 /// List, add, remove, replace, move or promote the members of a running cluster, or choose its primary.
 ///

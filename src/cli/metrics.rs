@@ -9,6 +9,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
+use synod_base::drawing;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
 
@@ -89,9 +90,9 @@ impl Served {
                 Response::ok("application/openmetrics-text; version=1.0.0", body)
             }
             (true, "/") => Response::ok("text/html", web::DASHBOARD),
-            (true, "/page.css") => Response::ok("text/css", web::STYLE),
+            (true, "/page.css") => Response::ok("text/css", drawing::STYLE),
             (true, "/page.js") => {
-                Response::ok("text/javascript", [web::SCRIPT, web::DASHBOARD_SCRIPT].concat())
+                Response::ok("text/javascript", [drawing::SCRIPT, web::DASHBOARD_SCRIPT].concat())
             }
             (true, "/page.json") => Response::ok("application/json", self.dashboard.json()),
             _ => Response::text(NOT_FOUND, "Only GET / and GET /metrics are served here."),

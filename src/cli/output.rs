@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
+pub(crate) use synod_base::text::grouped;
 
 use super::application::for_operator;
 use super::config::key_refusal;
 use super::log_queue::{self, Stream};
 use super::logging::line;
 use super::table::TextTable;
-pub(crate) use crate::text::grouped;
 
 /// The exit codes of all commands, for the help texts.
 pub(crate) const EXIT_CODES: &str = "\

@@ -5,11 +5,11 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
+use synod_base::text::grouped;
 
 use crate::client::status_client::Checkup;
 use crate::membership::party::Party;
 use crate::status::Work;
-use crate::text::grouped;
 
 /// Rates are averages over at least this time, once there are check-ups that old.
 const SPAN: Duration = Duration::from_secs(2);
@@ -81,8 +81,9 @@ impl fmt::Display for Rates {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::LeaderId;
+
     use super::*;
-    use crate::paxos::LeaderId;
 
     #[test]
     fn rates_are_of_the_last_seconds_and_survive_a_restart() {

@@ -5,12 +5,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use synod_machine::Machine;
+use synod_paxos::AnyStateMachine;
+
 use super::Application;
 use super::output::{Verdict, fail, grouped, say, warn};
 use crate::env::Environment;
-use crate::machine::Machine;
 use crate::membership::identity::ClusterIdentity;
-use crate::paxos::AnyStateMachine;
 use crate::storage::snapshots::{SnapshotFile, Stored};
 
 /// A file in the current folder, which is removed when this value is dropped.

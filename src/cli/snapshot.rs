@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use serde::Serialize;
+use synod_machine::Machine;
+use synod_machine::kv::KvStore;
 
 use super::Application;
 use super::config::{ConfigFile, check_leader};
 use super::output::{Bars, Exit, Verdict, fail, fail_by, grouped, json, say, table, warn};
 use super::recover::{doubts, with_advice};
 use crate::client::backup::{Backup, BackupError};
-use crate::machine::Machine;
-use crate::machine::kv::KvStore;
 use crate::member::rescue::Rescued;
 use crate::storage::snapshots::{SnapshotError, SnapshotFile};
 

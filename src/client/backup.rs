@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
+use synod_paxos::Instance;
 use thiserror::Error;
 
 use super::census::Census;
@@ -17,7 +18,6 @@ use crate::env::buggify::Buggify;
 use crate::env::folder::{Directory, Folder, Medium, UNFINISHED};
 use crate::membership::identity::shown;
 use crate::membership::party::Party;
-use crate::paxos::Instance;
 use crate::storage::snapshots::{Fetch, SnapshotError, SnapshotFile, Transfer};
 use crate::system::files::{is_at, let_read, private};
 use crate::wire::{Kind, OpenedDatagram, WireError, encode_one};
@@ -190,7 +190,7 @@ fn fetch(
 
 /// The client's side of a backup, without the network: it decides what to ask a leader, and handles the answers.
 #[derive(Debug)]
-pub(crate) struct Download {
+pub struct Download {
     /// The name of the leader's member.
     leader: String,
     /// The backup must contain the history before this instance.
@@ -214,7 +214,7 @@ pub(crate) struct Download {
 }
 
 impl Download {
-    pub(crate) fn new(
+    pub fn new(
         (leader, below): (&str, Instance),
         (path, file): (&Path, Box<dyn Medium>),
         (within, now): (Duration, Instant),
@@ -253,7 +253,7 @@ impl Download {
     }
 
     /// The next request to the leader, if one is due. Returns an error if there was no progress for too long.
-    pub(crate) fn next_question(&mut self, now: Instant) -> Result<Option<Transfer>, BackupError> {
+    pub fn next_question(&mut self, now: Instant) -> Result<Option<Transfer>, BackupError> {
         if now >= self.gives_up_at {
             let Some(known) = self.behind else { return Err(BackupError::Silence) };
             let lacks = self.below.0.saturating_sub(known.0);
@@ -283,7 +283,7 @@ impl Download {
     }
 
     /// Handles an answer of the leader.
-    pub(crate) fn hear(&mut self, answer: Transfer, now: Instant) -> Result<(), BackupError> {
+    pub fn hear(&mut self, answer: Transfer, now: Instant) -> Result<(), BackupError> {
         let is_progress = match (answer, &mut self.fetch) {
             (Transfer::Soon, None) => {
                 self.behind = None;

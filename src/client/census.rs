@@ -9,6 +9,7 @@ use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
+use synod_paxos::{DiskId, Instance, LeaderId};
 
 use super::confirmation::{Confirmation, Confirmed};
 use super::net::{Inbox, Net};
@@ -18,7 +19,6 @@ use crate::config::{Address, ClusterConfig};
 use crate::env::LONGEST;
 use crate::membership::party::{Party, RoleKind};
 use crate::membership::{MemberRole, Membership};
-use crate::paxos::{DiskId, Instance, LeaderId};
 use crate::wire::gossip::GossipMessage;
 use crate::wire::notice::Notice;
 use crate::wire::trial::Trial;
@@ -470,7 +470,7 @@ impl ClusterConfig {
     pub(crate) fn current_with_end(
         &self,
         within: Duration,
-    ) -> (Self, Option<crate::paxos::Instance>) {
+    ) -> (Self, Option<synod_paxos::Instance>) {
         match Census::take(self, within, |it| it.confirmed().is_some()) {
             Ok(census) => (census.list().config, census.confirmed().map(|it| it.until)),
             Err(_) => (self.clone(), None),
@@ -490,7 +490,7 @@ impl ClusterConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::common::three_members;
+    use crate::fixtures::common::three_members;
 
     /// Lets the first role answer at its own address and at another, with these incarnations.
     fn runs_twice(incarnations: [u32; 2]) -> bool {

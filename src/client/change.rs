@@ -10,6 +10,8 @@ mod handover;
 
 use std::time::{Duration, Instant};
 
+use synod_base::text::unknown;
+use synod_paxos::{AcceptorId, AcceptorSet, DiskId, Quorums};
 use thiserror::Error;
 
 use super::census::{Census, MemberList};
@@ -21,8 +23,6 @@ use crate::env::LONGEST;
 use crate::membership::identity::shown;
 use crate::membership::party::{ROLE_KINDS, RoleKind};
 use crate::membership::{MemberRole, Membership};
-use crate::paxos::{AcceptorId, AcceptorSet, DiskId, Quorums};
-use crate::text::unknown;
 use crate::wire::gossip::GossipMessage;
 use crate::wire::keys::Access;
 use crate::wire::trial::Trial;

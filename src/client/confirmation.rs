@@ -3,7 +3,7 @@
 //! A leader that calls itself primary may have been deposed long ago. So a tool asks three questions, each after the
 //! answer to the one before:
 //!
-//! 1. It sends an empty [read](crate::paxos::leader::reads). A primary answers once a quorum has confirmed its ballot,
+//! 1. It sends an empty [read](synod_paxos::leader::reads). A primary answers once a quorum has confirmed its ballot,
 //!    and it has applied all that was chosen before. A state machine without reads refuses the read, but no earlier.
 //! 2. It greets that leader, which tells its members.
 //! 3. It asks that leader where its history ends.
@@ -12,9 +12,10 @@
 //! the leader, so all three know what was chosen before the first question. Each answer repeats a token of its
 //! question, so a late one does not count. Any key may ask these questions.
 
+use synod_paxos::{Command, Instance, Message, Refusal, RequestId};
+
 use crate::membership::Stage;
 use crate::membership::party::Party;
-use crate::paxos::{Command, Instance, Message, Refusal, RequestId};
 use crate::status::{Report, StatusRequest};
 use crate::wire::gossip::GossipMessage;
 use crate::wire::me::Me;
@@ -143,8 +144,9 @@ impl Confirmation {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::LeaderId;
+
     use super::*;
-    use crate::paxos::LeaderId;
     use crate::status::Page;
     use crate::wire::{Framed, Header, open};
 

@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use crate::paxos::{Decree, Instance};
+use synod_paxos::{Decree, Instance};
+
 use crate::status::Page;
 
 #[derive(Clone, Copy, Debug)]

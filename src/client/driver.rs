@@ -31,6 +31,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use synod_base::queue_map::QueueMap;
+use synod_base::table::Table;
+use synod_paxos::limits::MAX_COMMAND;
+use synod_paxos::{
+    Asking, Handle, LeaderId, Message, Outcome, PieceSettings, Refusal, Rejected, RequestId,
+    Session, Settled, StoreFull,
+};
 use thiserror::Error;
 
 use self::backlog::{Backlog, NewRequest};
@@ -43,13 +50,6 @@ use crate::env::buggify::{Limit, Site};
 use crate::env::{LONGEST, earlier};
 use crate::membership::EVEN_STRIDES_VERSION;
 use crate::membership::party::Party;
-use crate::paxos::limits::MAX_COMMAND;
-use crate::paxos::{
-    Asking, Handle, LeaderId, Message, Outcome, PieceSettings, Refusal, Rejected, RequestId,
-    Session, Settled, StoreFull,
-};
-use crate::queue_map::QueueMap;
-use crate::table::Table;
 use crate::wire::notice::Notice;
 use crate::wire::receipt::Receipt;
 use crate::wire::{Kind, Opened, Width, WireError};
@@ -107,13 +107,13 @@ pub(super) fn blame(error: &io::Error) -> &'static str {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SessionKey(usize);
+pub struct SessionKey(usize);
 
 /// A request with its outcome.
 #[derive(Debug)]
-pub(crate) struct EndedRequest {
-    pub(crate) session: SessionKey,
-    pub(crate) settled: Settled,
+pub struct EndedRequest {
+    pub session: SessionKey,
+    pub settled: Settled,
     /// The time from the proposal of the command to its outcome.
     pub(crate) took: Duration,
     /// The reason why the command was refused, if the store is full.
@@ -122,7 +122,7 @@ pub(crate) struct EndedRequest {
 
 /// Client sessions that share one socket.
 #[derive(Debug)]
-pub(crate) struct Driver {
+pub struct Driver {
     net: Arc<Net>,
     inbox: Inbox,
     retry_timeout: RetryTimeout,
@@ -185,7 +185,7 @@ impl Occasion {
 }
 
 impl Driver {
-    pub(crate) fn new(net: Arc<Net>, config: &ClusterConfig) -> Self {
+    pub fn new(net: Arc<Net>, config: &ClusterConfig) -> Self {
         let least = config.timing.retry.as_ref().map_or(Duration::from_millis(100), |r| r.start);
         let retry_timeout = RetryTimeout::new(least, net.now());
         let election = config.timing.election.as_ref().map_or(Duration::ZERO, |range| range.end);
@@ -213,7 +213,7 @@ impl Driver {
     }
 
     /// Opens a session for a new client. The session sends its first request to the first leader with a known address.
-    pub(crate) fn new_session(&mut self) -> io::Result<SessionKey> {
+    pub fn new_session(&mut self) -> io::Result<SessionKey> {
         let (session, key) = (self.session_of_a_new_client()?, SessionKey(self.sessions.len()));
         self.numbers.insert(session.number(), key);
         let timers = Timers::default();
@@ -236,11 +236,11 @@ impl Driver {
     }
 
     /// The session with this key. Returns `None` if the key belongs to another driver.
-    pub(crate) fn session(&self, key: SessionKey) -> Option<&Session> {
+    pub fn session(&self, key: SessionKey) -> Option<&Session> {
         self.sessions.get(key.0).map(|driven| &driven.session)
     }
 
-    pub(crate) fn stranger(&self) -> Option<&str> {
+    pub fn stranger(&self) -> Option<&str> {
         self.stranger.as_deref()
     }
 
@@ -248,7 +248,7 @@ impl Driver {
         &self.net
     }
 
-    pub(crate) fn now(&self) -> Instant {
+    pub fn now(&self) -> Instant {
         self.net.now()
     }
 
@@ -266,7 +266,7 @@ impl Driver {
     }
 
     /// Proposes a command in a session. At the deadline, the session gives up the request.
-    pub(crate) fn propose(
+    pub fn propose(
         &mut self,
         key: SessionKey,
         payload: Arc<[u8]>,
@@ -345,7 +345,7 @@ impl Driver {
 
     /// Sends a request of an earlier client again, under the old name of the request. If this session is already
     /// waiting for the answer to the request, the handle is that of the waiting request, and the later deadline counts.
-    pub(crate) fn resume(
+    pub fn resume(
         &mut self,
         key: SessionKey,
         (id, payload): (RequestId, Arc<[u8]>),
@@ -424,7 +424,7 @@ impl Driver {
         self.named.pop_front()
     }
 
-    pub(crate) fn give_up(&mut self) -> Result<(), ClientError> {
+    pub fn give_up(&mut self) -> Result<(), ClientError> {
         let now = self.now();
         self.expire_backlogs(now + LONGEST, now);
         for key in (0..self.sessions.len()).map(SessionKey) {
@@ -437,13 +437,13 @@ impl Driver {
     }
 
     /// The next request whose outcome is known, in the order in which outcomes arrived.
-    pub(crate) fn next_ended(&mut self) -> Option<EndedRequest> {
+    pub fn next_ended(&mut self) -> Option<EndedRequest> {
         self.ended.pop_front()
     }
 
     /// Sends the queued messages, waits for one datagram until the time `until`, and runs the timers that are due. If a
     /// request already has its outcome, or a timer was due, the driver does not wait for a datagram.
-    pub(crate) fn turn(&mut self, until: Instant) -> Result<(), ClientError> {
+    pub fn turn(&mut self, until: Instant) -> Result<(), ClientError> {
         let now = self.now();
         let was_due = self.run_timers(now)?;
         self.transmit(if was_due { self.now() } else { now })?;

@@ -6,6 +6,7 @@ mod reported;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+use synod_base::text::grouped;
 
 use super::status_client::{Checkup, Digests, Endpoint, Found, Place};
 use crate::advice::{Remedy, advice};
@@ -17,7 +18,6 @@ use crate::membership::party::{Party, RoleKind};
 pub use crate::status::HealthState as State;
 use crate::status::{AcceptorStatus, LeaderStatus, Noticed, RoleStatus, SlowDisk, Status};
 use crate::storage::history_hash::HistoryDigest;
-use crate::text::grouped;
 
 /// The health of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -505,12 +505,13 @@ impl Survey<'_> {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::{AcceptorId, Ballot, Instance, LeaderId};
+
     use super::*;
     use crate::client::status_client::ends;
     use crate::env::counters::Counts;
     use crate::membership::identity::{ClusterId, Founder};
     use crate::net::udp::Network;
-    use crate::paxos::{AcceptorId, Ballot, Instance, LeaderId};
     use crate::status::{Concerns, StoreStatus};
 
     const WINDOW: u64 = 100;

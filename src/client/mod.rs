@@ -26,17 +26,17 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
+use synod_base::queue_map::QueueMap;
+use synod_paxos::{
+    ClientId, Handle, Instance, Invariants, LeaderId, Outcome, Rejected, RequestId, Session,
+    StoreFull, Unknown, holds,
+};
 use thiserror::Error;
 
 use self::driver::{ClientError, Driver, EndedRequest, SessionKey};
 use self::net::Net;
 use crate::config::ClusterConfig;
 use crate::env::LONGEST;
-use crate::paxos::{
-    ClientId, Handle, Instance, Invariants, LeaderId, Outcome, Rejected, RequestId, Session,
-    StoreFull, Unknown, holds,
-};
-use crate::queue_map::QueueMap;
 use crate::wire::keys::Access;
 
 /// The outcome of a read that the cluster answers only through the log.
@@ -79,7 +79,8 @@ impl Client {
         Client::over(Arc::new(Net::new(config)?), config)
     }
 
-    pub(crate) fn over(net: Arc<Net>, config: &ClusterConfig) -> Result<Self, ClientError> {
+    #[doc(hidden)]
+    pub fn over(net: Arc<Net>, config: &ClusterConfig) -> Result<Self, ClientError> {
         let mut driver = Driver::new(net, config);
         let session = driver.new_session()?;
         let reads = driver.new_session()?;
@@ -131,7 +132,7 @@ impl Client {
     ///
     /// Save the name, then send the command with [`ask_again`](Self::ask_again). If this program or the cluster crashes
     /// before the outcome is known, send the command again under the same name: the cluster applies it only once. A
-    /// reserved name is valid for one [`lease`](crate::paxos::Limits::lease).
+    /// reserved name is valid for one [`lease`](synod_paxos::Limits::lease).
     pub fn name(&mut self, within: Duration) -> Result<RequestId, ClientError> {
         self.driver.net().may(Access::Writer)?;
         let deadline = self.driver.now() + within.min(LONGEST);
@@ -674,10 +675,11 @@ impl Future for Pending {
     }
 }
 
-#[cfg(test)]
+#[cfg_attr(test, allow(dead_code, reason = "`tests/library` uses it"))]
 impl SharedClient {
     /// A weak reference that can no longer be upgraded once the client's thread has ended.
-    pub(crate) fn thread(&self) -> std::sync::Weak<impl Sized + use<>> {
+    #[doc(hidden)]
+    pub fn thread(&self) -> std::sync::Weak<impl Sized + use<>> {
         Arc::downgrade(&self.0.0)
     }
 }

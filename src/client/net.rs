@@ -8,12 +8,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Wake, Waker};
 use std::time::{Duration, Instant};
 
+use synod_machine::kv::KvStore;
+use synod_paxos::Invariants;
+use synod_paxos::limits::MAX_DATAGRAM;
+
 use super::negotiation::Negotiation;
 use crate::config::resolver::{keep_placed, place};
 use crate::config::{Address, ClusterConfig};
 use crate::env::Environment;
 use crate::env::buggify::Site;
-use crate::machine::kv::KvStore;
 use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::net::local::{ClientEnd, LocalLink};
@@ -21,8 +24,6 @@ use crate::net::pump::{Received, Source};
 use crate::net::quic::{FIRST_VERSION, Quic};
 use crate::net::udp::{Udp, canonical};
 use crate::net::waiter::Waiter;
-use crate::paxos::Invariants;
-use crate::paxos::limits::MAX_DATAGRAM;
 use crate::system::sockets::is_full;
 use crate::wire::datagram::{BATCH_BYTES, Datagram};
 use crate::wire::fragments::Assembly;
@@ -45,7 +46,7 @@ pub(crate) enum SendResult {
 }
 
 /// Carries frames between a client and the members, over a real socket or a simulated network.
-pub(crate) trait Link: Debug + Send + Sync {
+pub trait Link: Debug + Send + Sync {
     fn send(&self, to: Party, frame: &[u8]) -> io::Result<()>;
 
     /// Waits for a datagram until the time `until`, and writes the datagram to `buffer`. The call may return early
@@ -145,7 +146,7 @@ impl Link for Socket {
 
 /// The client's side of the network.
 #[derive(Debug)]
-pub(crate) struct Net {
+pub struct Net {
     link: Arc<dyn Link>,
     /// The way to the leader of the same process, for a client of a member.
     local: Option<ClientEnd>,
@@ -181,7 +182,7 @@ impl Wake for WakesLink {
 
 /// Received datagrams, and the parts of incomplete messages.
 #[derive(Debug)]
-pub(crate) struct Inbox {
+pub struct Inbox {
     buffer: Vec<u8>,
     /// Empty between two reads. It only saves an allocation.
     admitted: Vec<Datagram>,
@@ -242,11 +243,7 @@ impl Net {
         Ok(Net::over(Box::new(Socket { udp, waiter }), config, Environment::system()))
     }
 
-    pub(crate) fn over(
-        link: Box<dyn Link>,
-        config: &ClusterConfig,
-        environment: Environment,
-    ) -> Self {
+    pub fn over(link: Box<dyn Link>, config: &ClusterConfig, environment: Environment) -> Self {
         let members = config.listed();
         follow_version(&*link, &members);
         let is_undecided = link.quic().is_some_and(|quic| quic.can_dial() && !quic.dials());
@@ -326,7 +323,7 @@ impl Net {
     }
 
     /// The header of requests, which asks the leader for the members of any later epoch.
-    pub(crate) fn header(&self, to: Party) -> Header {
+    pub fn header(&self, to: Party) -> Header {
         self.me.header(to, u64::from(self.members().epoch.number) + 1)
     }
 
@@ -380,7 +377,7 @@ impl Net {
         self.link.is_refused()
     }
 
-    pub(crate) fn uses_quic(&self) -> bool {
+    pub fn uses_quic(&self) -> bool {
         self.link.quic().is_some_and(Quic::dials)
     }
 
@@ -393,7 +390,7 @@ impl Net {
         self.link.wake();
     }
 
-    pub(crate) fn now(&self) -> Instant {
+    pub fn now(&self) -> Instant {
         self.environment.now()
     }
 
@@ -419,7 +416,7 @@ impl Net {
 
     /// Sends a frame to a role of a member. Returns false if the operating system refused to send the frame. A refusal
     /// by the operating system is not an error, since UDP may lose any datagram.
-    pub(crate) fn send(&self, to: Party, frame: &[u8]) -> bool {
+    pub fn send(&self, to: Party, frame: &[u8]) -> bool {
         self.try_send(to, frame) == SendResult::Sent
     }
 
@@ -471,7 +468,7 @@ impl Net {
 
     /// Waits for one datagram, and returns the frame that this datagram contains or completes. Returns `None` if the
     /// frame is incomplete or malformed, if the time `until` passes, or if another thread calls [`wake`](Self::wake).
-    pub(crate) fn receive_once(
+    pub fn receive_once(
         &self,
         inbox: &mut Inbox,
         until: Instant,

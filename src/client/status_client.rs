@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use synod_paxos::{Decree, Instance, LeaderId};
 use thiserror::Error;
 
 use super::net::{Inbox, Net};
@@ -15,7 +16,6 @@ use crate::config::{Address, ClusterConfig};
 use crate::env::LONGEST;
 use crate::membership::Membership;
 use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
-use crate::paxos::{Decree, Instance, LeaderId};
 use crate::status::{
     Concerns, LeaderStatus, Noticed, Page, Report, RoleFinding, RoleStatus, Status, StatusRequest,
     Versions, Work,

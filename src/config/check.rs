@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use synod_paxos::{Limits, Quorums};
+
 use super::{ClusterConfig, ConfigError, check_name};
 use crate::compat::Founders;
 use crate::membership::identity::ClusterId;
-use crate::paxos::{Limits, Quorums};
 
 impl ClusterConfig {
     /// Returns the error that a file with this configuration would have.

@@ -286,7 +286,7 @@ impl Watch {
 mod tests {
     use super::*;
     use crate::config::sample::with_key_file;
-    use crate::tests::common::Temporary;
+    use crate::fixtures::common::Temporary;
 
     fn sample() -> String {
         ClusterConfig::sample("c", 1, 7101).unwrap()

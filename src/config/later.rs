@@ -4,13 +4,14 @@
 
 use std::sync::Arc;
 
+use synod_paxos::LeaderId;
+
 use super::{Address, ClusterConfig, ConfigError, MAX_MEMBERS, MemberConfig};
 use crate::advice::{Remedy, advice};
 use crate::compat::{Founders, Settings};
 use crate::membership::identity::Founder;
 use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
 use crate::membership::{MemberRole, Membership};
-use crate::paxos::LeaderId;
 
 /// The party under which a socket knows the address with this index, if the address belongs to no known role.
 pub(crate) fn stand_in(index: usize) -> Party {
@@ -97,7 +98,8 @@ impl ClusterConfig {
     }
 
     /// The roles that this configuration lists, for clients. A configuration knows no disks.
-    pub(crate) fn listed(&self) -> Membership {
+    #[doc(hidden)]
+    pub fn listed(&self) -> Membership {
         let names = ROLE_KINDS
             .iter()
             .flat_map(|kind| self.members.iter().filter(|it| kind.address(it).is_some()));

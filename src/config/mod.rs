@@ -20,6 +20,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
+use synod_machine::Machine;
+use synod_paxos::limits::{MAX_DATAGRAM, MAX_REPLY};
+use synod_paxos::{Limits, MAX_ACCEPTORS, Quorums, Timing};
 use thiserror::Error;
 use toml::Spanned;
 
@@ -28,14 +31,11 @@ pub use self::numeric_host::unclear_number;
 use crate::advice::listen_everywhere;
 pub use crate::compat::Address;
 use crate::compat::{self, Founders, Settings};
-use crate::machine::Machine;
 use crate::membership::identity::{
     ClusterId, ClusterIdError, ClusterIdentity, Founder, StateDigest,
 };
 use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
 use crate::net::udp::{PATH, loopback_path, reaches};
-use crate::paxos::limits::{MAX_DATAGRAM, MAX_REPLY};
-use crate::paxos::{Limits, MAX_ACCEPTORS, Quorums, Timing};
 use crate::wire::fragments::LEAST_PATH;
 
 /// The configuration of a cluster, as read from its file and checked.

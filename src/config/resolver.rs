@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use synod_paxos::limits::MAX_DATAGRAM;
 
 use super::{Address, ClusterConfig};
 use crate::advice::listen_everywhere;
 use crate::membership::party::Party;
 use crate::net::pump::Received;
 use crate::net::udp::{PATH, Udp, reaches};
-use crate::paxos::limits::MAX_DATAGRAM;
 use crate::status::StatusRequest;
 use crate::wire::encode_one;
 use crate::wire::keys::Keyring;
@@ -245,8 +245,9 @@ impl Name {
 mod tests {
     use std::net::{Ipv4Addr, UdpSocket};
 
+    use synod_paxos::LeaderId;
+
     use super::*;
-    use crate::paxos::LeaderId;
 
     const SILENT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::io;
 
+use synod_paxos::{Limits, Quorums, Timing};
+
 use super::{Address, ClusterConfig};
 use crate::membership::identity::ClusterId;
 use crate::membership::party::ROLE_KINDS;
-use crate::paxos::{Limits, Quorums, Timing};
 
 impl ClusterConfig {
     /// Writes the configuration of a new cluster on this machine. The argument `members` is the number of members, each

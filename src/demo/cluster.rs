@@ -12,6 +12,13 @@ use std::{io, thread};
 use crossbeam_channel::{Receiver, Sender};
 use hdrhistogram::{CreationError, Histogram};
 use stateright::actor::{Actor, Command, Id, Out};
+use synod_paxos::budget::Budget;
+use synod_paxos::leader::Stance;
+use synod_paxos::{
+    Acceptor, AcceptorId, AcceptorSet, AnyStateMachine, Client, ClientId, CommandRef, Leader,
+    LeaderId, Limits, Members, MembersError, Message, Node, Quorums, Role, Saving, Setup, Start,
+    State, Storage, Timer, Timing,
+};
 use thiserror::Error;
 
 use super::adversary::{Adversary, AdversaryCounts};
@@ -24,13 +31,6 @@ use crate::member::run::{Running, run};
 use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
 use crate::membership::party::Party;
 use crate::net::udp::Udp;
-use crate::paxos::budget::Budget;
-use crate::paxos::leader::Stance;
-use crate::paxos::{
-    Acceptor, AcceptorId, AcceptorSet, AnyStateMachine, Client, ClientId, CommandRef, Leader,
-    LeaderId, Limits, Members, MembersError, Message, Node, Quorums, Role, Saving, Setup, Start,
-    State, Storage, Timer, Timing,
-};
 use crate::storage::journal::MemoryJournal;
 use crate::system::sockets::PLAIN_DATAGRAM;
 use crate::wire::me::Me;
@@ -120,10 +120,7 @@ enum How {
 pub struct Cluster {
     /// All members: first the leaders, then the acceptors, then the client.
     pub handles: Vec<DemoMember>,
-    #[cfg_attr(
-        not(test),
-        expect(dead_code, reason = "tests send as if they were of this cluster")
-    )]
+    #[cfg_attr(test, allow(dead_code, reason = "`tests/library` uses it"))]
     pub identity: Arc<ClusterIdentity>,
     pub(super) impairments: Arc<AdversaryCounts>,
     pub started: Instant,
@@ -232,7 +229,7 @@ impl Cluster {
     }
 
     /// Stops one member for good, as if its machine had failed. Does nothing if the member is not running.
-    #[cfg(test)]
+    #[cfg_attr(test, allow(dead_code, reason = "`tests/library` uses it"))]
     pub fn kill(&mut self, name: &str) {
         if let Some(handle) = self.handles.iter_mut().find(|handle| handle.name == name) {
             handle.stop(Duration::from_secs(1));

@@ -7,13 +7,12 @@ mod spawn;
 use std::collections::HashSet;
 use std::time::Duration;
 
-use serde::Serialize;
-
 pub use cluster::{Cluster, ClusterError, Config, DemoMember, Runtime};
+use serde::Serialize;
+use synod_paxos::{AcceptorSet, Quorums, RequestId, leader};
 
 use crate::env::counters::Counts;
 use crate::load::Latency;
-use crate::paxos::{AcceptorSet, Quorums, RequestId, leader};
 use crate::storage::history_hash::Chain;
 
 #[derive(Clone, Debug, Serialize)]

@@ -12,9 +12,9 @@ use std::time::Duration;
 use std::{io, thread};
 
 use stateright::actor::{Actor, Command, Id, Out};
+use synod_paxos::{Message, State, Storage, Timer};
 
 use crate::host::actor::HostedActor;
-use crate::paxos::{Message, State, Storage, Timer};
 use crate::wire::{self, Header, WireError};
 
 /// An actor that outlives its runtime. A panic of the actor itself poisons the lock, and so ends it for good.
@@ -111,10 +111,11 @@ pub(super) fn spawn<A: HostedActor>(id: Id, actor: A) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::{LeaderId, Node, Saving};
+
     use super::*;
     use crate::config::ClusterConfig;
     use crate::membership::party::Party;
-    use crate::paxos::{LeaderId, Node, Saving};
 
     #[test]
     fn an_actor_goes_on_with_its_state_and_its_timers() {

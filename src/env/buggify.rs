@@ -144,7 +144,7 @@ sites! {
 const _: () = assert!(Site::ALL.len() <= u64::BITS as usize);
 
 impl Site {
-    /// Returns true if the site changes the [settings](crate::paxos::Setup) of the protocol. Recordings do not name
+    /// Returns true if the site changes the [settings](synod_paxos::Setup) of the protocol. Recordings do not name
     /// these, so a replay would take other steps.
     pub fn is_of_protocol(self) -> bool {
         self as u8 <= Site::LogSlack as u8

@@ -520,7 +520,7 @@ mod tests {
 
     #[test]
     fn each_name_on_the_path_to_a_data_directory_is_synced_whoever_has_made_it() {
-        let existing = crate::tests::common::Temporary::new("synced-path");
+        let existing = crate::fixtures::common::Temporary::new("synced-path");
         let path = existing.join("data/leader");
         let mut synced = Vec::new();
         create_and_sync(&path, |folder| fs::canonicalize(folder).map(|folder| synced.push(folder)))
@@ -546,7 +546,7 @@ mod tests {
     #[cfg(unix)]
     #[test]
     fn a_folder_is_free_although_a_new_process_still_has_its_lock_file() {
-        let path = crate::tests::common::Temporary::new("inherited");
+        let path = crate::fixtures::common::Temporary::new("inherited");
         for open in [Directory::lock, Directory::share] {
             let folder = open(&path).unwrap();
             let _inherited = folder.lock.as_ref().unwrap().try_clone().unwrap();

@@ -5,10 +5,11 @@ use std::mem::take;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use synod_machine::batch::{KvCondition, KvExpiry, KvOperation, KvResult};
+use synod_machine::kv::Bytes;
+
 use super::resp::{OK, Reply, number};
 use super::time::ClusterTime;
-use crate::machine::batch::{KvCondition, KvExpiry, KvOperation, KvResult};
-use crate::machine::kv::Bytes;
 
 pub(super) const COMMANDS: [&str; 22] = [
     "GET", "MGET", "SET", "SETEX", "PSETEX", "SETNX", "DEL", "UNLINK", "DELEX", "EXISTS", "TTL",

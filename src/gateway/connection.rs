@@ -6,6 +6,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use socket2::SockRef;
+use synod_machine::batch::KvResult;
+use synod_machine::kv::Bytes;
+use synod_paxos::{Answer, Done, Outcome};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::sleep_until;
@@ -15,9 +18,6 @@ use super::pipeline::{Failure, Pipeline, Question};
 use super::resp::{Parsed, Parser, Reply, TOO_LONG};
 use super::session::{Action, Conversation};
 use crate::client::{Pending, SharedClient};
-use crate::machine::batch::KvResult;
-use crate::machine::kv::Bytes;
-use crate::paxos::{Answer, Done, Outcome};
 use crate::tcp::Seat;
 
 /// The number of bytes that a connection reads at a time.

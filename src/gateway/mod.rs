@@ -16,6 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
+use synod_machine::batch::BatchBuilder;
+
 use self::commands::Cursors;
 use self::connection::Connection;
 use self::pipeline::Pipelines;
@@ -23,7 +25,6 @@ pub use self::resp::STRANGERS_WORD as MAX_PASSWORD;
 use crate::client::SharedClient;
 use crate::config::ClusterConfig;
 use crate::env::Environment;
-use crate::machine::batch::BatchBuilder;
 use crate::system::process::allow_files;
 use crate::tcp::{self, Server};
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::machine::kv::Bytes;
+use synod_machine::kv::Bytes;
 
 /// Many clients send a whole pipeline before they read. Each connection may keep this many bytes of replies for them.
 const OWN: usize = 4 << 20;

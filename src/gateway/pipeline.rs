@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use synod_machine::batch::{BatchBuilder, KvResult};
+use synod_machine::kv::Bytes;
+
 use super::commands::{Cursors, Request, RequestKind};
 use super::output::Output;
 use super::resp::{Reply, TOO_LONG};
 use super::time::ClusterTime;
-use crate::machine::batch::{BatchBuilder, KvResult};
-use crate::machine::kv::Bytes;
 
 /// No more input is read while the commands that wait take this much memory, in bytes.
 const WINDOW: usize = 512 * 1024;

@@ -3,8 +3,7 @@
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::encode::encode_borrowed;
 use redis_protocol::resp2::types::{BorrowedFrame, OwnedFrame};
-
-use crate::machine::kv::Bytes;
+use synod_machine::kv::Bytes;
 
 /// A longer request is read but not kept. The limit is far above that of the store.
 const MAX_REQUEST: usize = 1 << 20;

@@ -1,9 +1,10 @@
 //! The state of one connection, and the commands that need no cluster.
 
+use synod_machine::kv::Bytes;
+
 use super::Gateway;
 use super::commands::{COMMANDS, Request, shown};
 use super::resp::{OK, Reply};
-use crate::machine::kv::Bytes;
 
 /// Clients choose their commands by the version of Redis. This one is the first with IFEQ.
 const REDIS_VERSION: &str = "8.4.0";

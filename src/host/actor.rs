@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stateright::actor::{Actor, Id, Out};
-
-use crate::paxos::budget::Budget;
-use crate::paxos::{CommandRef, Message, Node, Setup, State, Storage, Timer};
+use synod_paxos::budget::Budget;
+use synod_paxos::{CommandRef, Message, Node, Setup, State, Storage, Timer};
 
 /// A Paxos actor, with the methods that a host needs beyond those of Stateright's [`Actor`].
 pub trait HostedActor:

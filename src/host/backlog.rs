@@ -14,10 +14,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use synod_paxos::{Instance, Invariants, LeaderId, Stance, holds};
+
 use super::outbox::{Outbox, Parcel};
 use super::view::View;
 use crate::membership::party::Party;
-use crate::paxos::{Instance, Invariants, LeaderId, Stance, holds};
 use crate::status::{BacklogReport, HealthState, Report, RoleFinding, topic};
 
 /// The longest time that a follower should need to apply its backlog.

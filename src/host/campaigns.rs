@@ -20,10 +20,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use synod_paxos::{Ballot, Instance, Stance, Timer};
+
 use super::outbox::{Outbox, TimerOrder};
 use super::view::View;
 use crate::membership::party::Party;
-use crate::paxos::{Ballot, Instance, Stance, Timer};
 
 /// The length of the shortened election timeout, in heartbeat intervals. A member uses it after it starts or steps
 /// down. It is long enough to hear from a primary, if there is one.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use stateright::actor::{Id, Out};
+use synod_paxos::{Message, State, Storage, Timer};
 
 use super::actor::HostedActor;
 use super::invariants::Saved;
@@ -22,7 +23,6 @@ use super::stop::Stop;
 use super::time_slice::TimeSlice;
 use super::view::View;
 use crate::env::Environment;
-use crate::paxos::{Message, State, Storage, Timer};
 use crate::storage::disk_machine::OnDisk;
 use crate::storage::recording::Recorder;
 use crate::wire::me::Me;

@@ -23,13 +23,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use synod_paxos::{AnyStateMachine, Instance, Invariants, holds};
+
 use super::outbox::{Outbox, Parcel};
 use super::view::{Soundness, Verdict, View};
 use crate::env::background::{Panicked, Pending};
 use crate::env::buggify::{Limit, Site};
 use crate::membership::names::Names;
 use crate::membership::party::Party;
-use crate::paxos::{AnyStateMachine, Instance, Invariants, holds};
 use crate::status::{
     HealthState, MachineDigest, Report, RoleFinding, StatusRequest, outvoted_in_words, topic,
 };

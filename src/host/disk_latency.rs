@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
+use synod_paxos::{Invariants, Timer, holds};
 
 use super::outbox::{Outbox, Parcel};
 use super::view::View;
@@ -26,7 +27,6 @@ use crate::bounded::BoundedQueue;
 use crate::env::folder::SLOWEST;
 use crate::membership::Membership;
 use crate::membership::party::Party;
-use crate::paxos::{Invariants, Timer, holds};
 use crate::status;
 use crate::wire::Header;
 
@@ -370,9 +370,10 @@ impl DiskLatency {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::{AcceptorId, Epoch, Quorums};
+
     use super::*;
     use crate::membership::MemberRole;
-    use crate::paxos::{AcceptorId, Epoch, Quorums};
 
     fn millis(millis: u64) -> Duration {
         Duration::from_millis(millis)

@@ -34,6 +34,8 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
+use synod_paxos::machine::{MOST_SKIPPED, Skipped};
+use synod_paxos::{Instance, Invariants, Message, Timer, holds};
 
 use super::backlog::is_far_from;
 use super::outbox::{Input, Outbox, Parcel, TimerOrder};
@@ -43,8 +45,6 @@ use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::Folder;
 use crate::env::rate_limit::RateLimit;
 use crate::membership::party::Party;
-use crate::paxos::machine::{MOST_SKIPPED, Skipped};
-use crate::paxos::{Instance, Invariants, Message, Timer, holds};
 use crate::status::{
     BacklogReport, HealthState, Panics, Report, RoleFinding, StatusRequest, differs_in_words, topic,
 };

@@ -7,9 +7,10 @@
 
 use std::time::{Duration, Instant};
 
+use synod_paxos::{LeaderId, Timer};
+
 use super::outbox::{Input, Outbox};
 use super::view::View;
-use crate::paxos::{LeaderId, Timer};
 
 /// How long writes may wait for a snapshot before the primary hands over. Saving a large snapshot takes seconds. If
 /// saving has failed, the primary hands over at once.

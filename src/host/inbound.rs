@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use ahash::AHashMap;
 use stateright::actor::Id;
+use synod_paxos::{CommandRef, Invariants, Message, holds};
 
 use super::handshake::Handshake;
 use super::outbox::{Outbox, Parcel};
@@ -22,7 +23,6 @@ use super::view::View;
 use crate::env::buggify::{Limit, Site};
 use crate::env::rate_limit::RateLimit;
 use crate::membership::party::Party;
-use crate::paxos::{CommandRef, Invariants, Message, holds};
 use crate::status::{Report, StatusRequest};
 use crate::storage::snapshots::Transfer;
 use crate::wire::datagram::Datagram;

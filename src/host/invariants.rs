@@ -4,7 +4,7 @@
 //! Otherwise a crash could make an acceptor break its promise, or make a leader use one ballot twice. The check runs
 //! only in debug builds and in simulations.
 
-use crate::paxos::{Ballot, Batch, Checks, Invariants, Message, Record, Standing, Storage, holds};
+use synod_paxos::{Ballot, Batch, Checks, Invariants, Message, Record, Standing, Storage, holds};
 
 /// Tracks which ballots a role has saved to disk, so that its outgoing messages can be checked against them.
 #[derive(Debug, Default)]
@@ -54,8 +54,9 @@ impl Saved {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::{Decree, Instance, LeaderId, Vote};
+
     use super::*;
-    use crate::paxos::{Decree, Instance, LeaderId, Vote};
 
     #[test]
     fn messages_need_saved_records() {

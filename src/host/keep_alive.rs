@@ -27,13 +27,13 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
+use synod_paxos::{Ballot, Invariants, Message, holds};
 
 use super::outbox::{Outbox, Parcel, To};
 use super::time_slice::SLICE;
 use super::view::View;
 use crate::membership::party::Party;
 use crate::net::udp::Transport;
-use crate::paxos::{Ballot, Invariants, Message, holds};
 use crate::status::{
     HealthState, Noticed, Report, RoleFinding, Status, StatusRequest, Versions, topic,
 };

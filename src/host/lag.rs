@@ -7,8 +7,9 @@
 
 use std::time::{Duration, Instant};
 
+use synod_paxos::{Instance, Message, Stance, leader};
+
 use crate::env::earlier;
-use crate::paxos::{Instance, Message, Stance, leader};
 
 /// A restarted follower still counts as replaying for this long after it has reached the commit index in the primary's
 /// heartbeat. The commit index in a new primary's first heartbeat may be lower than what the follower had applied

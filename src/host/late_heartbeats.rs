@@ -9,10 +9,10 @@
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
+use synod_paxos::{Ballot, Message};
 
 use super::outbox::Outbox;
 use super::view::View;
-use crate::paxos::{Ballot, Message};
 
 /// A heartbeat is repeated at most this often. That is less than half of the shortest usual election timeout.
 const INTERVAL: Duration = Duration::from_millis(50);

@@ -84,6 +84,8 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
+use synod_paxos::{Invariants, State, Timer};
+
 use self::actor::HostedActor;
 use self::core::Core;
 use self::disk_latency::DiskLatency;
@@ -105,7 +107,6 @@ use crate::membership::Membership;
 use crate::net::local::LeaderEnd;
 use crate::net::pump::Turn;
 use crate::net::udp::Transport;
-use crate::paxos::{Invariants, State, Timer};
 use crate::storage::journal::Journal;
 use crate::wire::datagram::Datagram;
 use crate::wire::me::Me;

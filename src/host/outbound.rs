@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
+use synod_paxos::{Invariants, Timer};
 
 use super::disk_latency::DiskLatency;
 use super::neighbour::Neighbour;
@@ -20,7 +21,6 @@ use crate::membership::party::Party;
 use crate::net::local::LeaderEnd;
 use crate::net::quic::{Ticket, USUAL_PACKET};
 use crate::net::udp::{Network, Transport};
-use crate::paxos::{Invariants, Timer};
 use crate::storage::journal::{Journal, JournalStats};
 use crate::wire::datagram::Datagram;
 use crate::wire::{Frame, Framed, Header, Width, WireError, encode_one};

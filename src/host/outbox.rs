@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stateright::actor::{self, Id};
+use synod_paxos::{Command, CommandRef, Invariants, Message, Record, Storage, Timer, holds};
 
 use super::handshake::Handshake;
 use super::view::View;
 use crate::env::buggify::{Limit, Site};
 use crate::env::counters::Counters;
 use crate::membership::party::Party;
-use crate::paxos::{Command, CommandRef, Invariants, Message, Record, Storage, Timer, holds};
 use crate::status::{Report, StatusRequest};
 use crate::storage::snapshots::Transfer;
 use crate::wire::gossip::GossipMessage;

@@ -6,6 +6,8 @@
 
 use std::sync::Arc;
 
+use synod_paxos::{Instance, Storage};
+
 use super::admission::Admission;
 use super::backlog::Backlog;
 use super::catch_up::answers::Answers;
@@ -30,7 +32,6 @@ use crate::env::bell::Bell;
 use crate::env::buggify::Buggify;
 use crate::membership::party::Party;
 use crate::net::local::LocalLink;
-use crate::paxos::{Instance, Storage};
 use crate::storage::recording::Recorder;
 use crate::wire::me::Me;
 

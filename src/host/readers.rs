@@ -7,7 +7,7 @@
 //! state machine) at the [`Desk`], a queue that the leader's thread empties. Orders that the leader fills together
 //! share one view. No code of a reader runs on the leader's thread, so a slow reader cannot stall the leader.
 //!
-//! For a linearizable view, this service submits a [local read](crate::paxos::leader::local_reads), which works like
+//! For a linearizable view, this service submits a [local read](synod_paxos::leader::local_reads), which works like
 //! Raft's ReadIndex. One local read is in flight at a time, and it serves all orders that were placed before it began.
 //!
 //! The primary announces commits at once only to followers that have lately sent it a read. So while a follower has
@@ -19,14 +19,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
+use synod_paxos::machine::AnyView;
+use synod_paxos::{
+    AnyStateMachine, Ballot, Command, Instance, Invariants, Message, RequestId, Stance, holds,
+};
+
 use super::outbox::{Input, Outbox};
 use super::view::{Soundness, View};
 use crate::env::bell::wake;
 use crate::env::buggify::{Limit, Site};
-use crate::paxos::machine::AnyView;
-use crate::paxos::{
-    AnyStateMachine, Ballot, Command, Instance, Invariants, Message, RequestId, Stance, holds,
-};
 use crate::storage::disk_machine::{OnDisk, Place};
 
 /// An unanswered local read (like Raft's ReadIndex request) is first retried after this timeout. The timeout doubles

@@ -2,6 +2,9 @@
 //! them.
 
 use stateright::actor::Id;
+use synod_paxos::limits::MAX_COMMAND;
+use synod_paxos::pieces::Piece;
+use synod_paxos::{CommandRef, Message};
 
 use super::Host;
 use super::actor::HostedActor;
@@ -13,9 +16,6 @@ use super::stop::Stop;
 use crate::membership::EVEN_STRIDES_VERSION;
 use crate::membership::party::Party;
 use crate::net::udp::Transport;
-use crate::paxos::limits::MAX_COMMAND;
-use crate::paxos::pieces::Piece;
-use crate::paxos::{CommandRef, Message};
 use crate::status::Report;
 use crate::storage::journal::Journal;
 use crate::storage::snapshots::Transfer;

@@ -1,6 +1,6 @@
 //! Keeps a follower from asking other followers to relay its reads while the primary is merely slow.
 //!
-//! To serve a [local read](crate::paxos::leader::local_reads), a follower asks the primary (Raft's leader) for the end
+//! To serve a [local read](synod_paxos::leader::local_reads), a follower asks the primary (Raft's leader) for the end
 //! of the log, as in Raft's ReadIndex. If the client repeats the read, the follower may be cut off from the primary. So
 //! it also asks all other followers to **relay** the question, and each of them asks the primary. If the primary is
 //! only overloaded, these requests multiply its work.
@@ -12,11 +12,11 @@
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
+use synod_paxos::{Message, Stance};
 
 use super::outbox::Outbox;
 use super::view::View;
 use crate::membership::party::Party;
-use crate::paxos::{Message, Stance};
 
 /// Two late answers within this time show that the primary is slow.
 const SLOW_WITHIN: Duration = Duration::from_secs(2);

@@ -8,8 +8,7 @@
 
 use ahash::AHashSet;
 use stateright::actor::Id;
-
-use crate::paxos::{RequestId, leader};
+use synod_paxos::{RequestId, leader};
 
 #[derive(Debug, Default)]
 pub(super) struct RepeatedReads {

@@ -15,6 +15,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
+use synod_paxos::{Command, CommandRef, Invariants, Message, Timer};
 
 use super::admission::Admission;
 use super::campaigns::Campaigns;
@@ -35,7 +36,6 @@ use crate::env::bell::Bell;
 use crate::env::earlier;
 use crate::membership::Membership;
 use crate::membership::party::Party;
-use crate::paxos::{Command, CommandRef, Invariants, Message, Timer};
 use crate::status::{Concerns, HealthState, Report, RoleFinding, StatusRequest, topic};
 use crate::storage::snapshots::Transfer;
 use crate::wire::gossip::GossipMessage;

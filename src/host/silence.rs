@@ -11,12 +11,12 @@
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
+use synod_paxos::{AcceptorId, Invariants, Message, holds};
 
 use super::outbox::Input;
 use super::view::View;
 use crate::membership::Membership;
 use crate::membership::party::Party;
-use crate::paxos::{AcceptorId, Invariants, Message, holds};
 
 /// An acceptor counts as silent once it owes this many messages, and has owed the oldest for [`MIN_SILENCE`].
 const MIN_OWED: u32 = 10;
@@ -189,9 +189,10 @@ impl Silence {
 
 #[cfg(all(test, feature = "full"))]
 mod tests {
+    use synod_paxos::{Ballot, Instance, LeaderId};
+
     use super::*;
-    use crate::paxos::{Ballot, Instance, LeaderId};
-    use crate::tests::common::identity_of;
+    use crate::fixtures::common::identity_of;
     use crate::wire::me::Me;
 
     const PREPARE: Message = Message::Prepare { ballot: Ballot::NONE, from: Instance(0), pages: 1 };

@@ -23,6 +23,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
+use synod_paxos::learner::Learner;
+use synod_paxos::limits::PAGE;
+use synod_paxos::spans::{Spans, places};
+use synod_paxos::{Instance, Invariants, Message, Snapshot, Timer, holds, leader};
 
 use super::outbox::{Input, Outbox, Parcel};
 use super::stop::Stop;
@@ -31,10 +35,6 @@ use super::view::{Soundness, View};
 use crate::env::buggify::Site;
 use crate::env::rate_limit::RateLimit;
 use crate::membership::party::Party;
-use crate::paxos::learner::Learner;
-use crate::paxos::limits::PAGE;
-use crate::paxos::spans::{Spans, places};
-use crate::paxos::{Instance, Invariants, Message, Snapshot, Timer, holds, leader};
 use crate::status::{Page, Report, differs_in_words, outvoted_in_words};
 use crate::storage::history_hash::Chain;
 use crate::storage::snapshots::{
@@ -305,7 +305,7 @@ impl Snapshots {
             if let Some(decrees) = self.ok_or_warn(on_disk, view).flatten() {
                 let max_bytes = view.setup.map_or(PAGE, |setup| setup.limits.resend);
                 let decrees = decrees.slice(places(asked.start, &asked)).up_to(max_bytes);
-                let pages = leader::pages(asked, decrees, page_size(view));
+                let pages = leader::catch_up::pages(asked, decrees, page_size(view));
                 out.messages.extend(pages.map(|page| (to, page.in_epoch(epoch))));
             } else if let Some(offer) = self.snapshotter.offer(snapshot.until) {
                 out.send(to, Parcel::Transfer(offer));

@@ -4,13 +4,13 @@ use std::mem::{Discriminant, discriminant};
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
+use synod_paxos::{Ballot, Stance};
 
 use super::Host;
 use super::actor::HostedActor;
 use super::keep_alive::LastStatus;
 use super::outbox::Parcel;
 use crate::net::udp::Transport;
-use crate::paxos::{Ballot, Stance};
 use crate::status::{
     HealthState, Noticed, Report, RoleFinding, RoleStatus, Status, StatusRequest, Versions, topic,
 };

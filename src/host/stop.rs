@@ -2,8 +2,9 @@
 
 use std::io;
 
+use synod_paxos::Outdated;
+
 use crate::compat::HostError;
-use crate::paxos::Outdated;
 
 /// The reason why a host must stop. The error messages are in the public [`HostError`], to which this is converted.
 #[derive(Debug)]

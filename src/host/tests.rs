@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stateright::actor::Id;
+use synod_paxos::machine::Skipped;
+use synod_paxos::*;
 
 use super::campaigns::Campaigns;
 use super::clients::{Clients, Sender};
@@ -20,17 +22,15 @@ use super::submitter::Submitter;
 use super::underway::Underway;
 use super::view::{Soundness, View};
 use crate::config::ClusterConfig;
+use crate::fixtures::common::environment;
+use crate::fixtures::machines::{Sum, Touchy};
 use crate::membership::party::Party;
 use crate::membership::{MemberRole, Membership};
 use crate::model::simulation::cluster::disk::Disk;
 use crate::model::simulation::cluster::environment::VirtualClock;
-use crate::paxos::machine::Skipped;
-use crate::paxos::*;
 use crate::status::{BacklogReport, Panics, Report, StatusRequest, Versions};
 use crate::storage::recording::Recorder;
 use crate::storage::snapshots::Transfer;
-use crate::tests::common::environment;
-use crate::tests::machines::{Sum, Touchy};
 use crate::wire::datagram::Datagram;
 use crate::wire::gossip::GossipMessage;
 use crate::wire::keys::Quota;

@@ -12,10 +12,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::{Duration, Instant};
 
+use synod_paxos::budget::{Budget, Work};
+
 use super::keep_alive::KeepAlive;
 use crate::env::Environment;
 use crate::env::buggify::Site;
-use crate::paxos::budget::{Budget, Work};
 use crate::storage::recording::Interruption;
 
 /// The time for commands in one turn. Reads get as much again, so that neither starves the other.

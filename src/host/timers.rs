@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use synod_paxos::{Invariants, Timer, holds};
+
 use super::disk_latency::DiskLatency;
 use super::outbox::TimerOrder;
 use super::underway::NetworkDelay;
 use super::view::View;
-use crate::paxos::{Invariants, Timer, holds};
 
 #[derive(Debug, Default)]
 pub(super) struct Timers {

@@ -18,15 +18,15 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
+use synod_paxos::spans::span;
+use synod_paxos::{
+    Answer, Ballot, Batch, Done, Instance, Invariants, Message, RequestId, Timer, holds,
+};
 
 use super::outbox::{Outbox, Parcel, To};
 use super::view::View;
 use crate::membership::party::Party;
 use crate::net::quic::{MIN_PACKET, Ticket, Transit};
-use crate::paxos::spans::span;
-use crate::paxos::{
-    Answer, Ballot, Batch, Done, Instance, Invariants, Message, RequestId, Timer, holds,
-};
 use crate::storage::snapshots::Transfer;
 
 /// After a message has arrived, it still counts as under way for this time plus two round trips. The peer may have asked
@@ -423,8 +423,9 @@ fn numbers(instances: Range<Instance>) -> Range<u64> {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::{AcceptorId, ClientId, Decree};
+
     use super::*;
-    use crate::paxos::{AcceptorId, ClientId, Decree};
 
     #[test]
     fn only_a_heartbeat_beside_log_entries_is_taken_out() {

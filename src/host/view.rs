@@ -6,13 +6,13 @@
 use std::time::Instant;
 
 use stateright::actor::Id;
+use synod_paxos::{Instance, Setup, Stance, State, leader};
 
 use super::lag::Lag;
 use crate::env::Environment;
 use crate::env::buggify::Limit;
 use crate::membership::Membership;
 use crate::membership::party::Party;
-use crate::paxos::{Instance, Setup, Stance, State, leader};
 use crate::wire::me::Me;
 
 /// A read-only view of a leader or an acceptor, between two of its inputs. Services get a new view in each call.

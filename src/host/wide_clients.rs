@@ -5,11 +5,11 @@
 //! a leader answers in the width that the client used last.
 
 use stateright::actor::Id;
+use synod_paxos::Invariants;
 
 use super::view::View;
 use crate::bounded::BoundedQueue;
 use crate::env::buggify::{Limit, Site};
-use crate::paxos::Invariants;
 use crate::wire::Width;
 
 /// The maximum number of clients at a time whose replies are packed into wide frames, which span several datagrams.

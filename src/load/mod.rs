@@ -7,6 +7,7 @@ mod run;
 
 use std::time::Duration;
 
+use synod_machine::kv::TooLong;
 use thiserror::Error;
 
 #[cfg(feature = "operator")]
@@ -14,7 +15,6 @@ pub use self::open_loop::run_open_loop;
 #[cfg(feature = "operator")]
 pub use self::run::*;
 use crate::client::driver::ClientError;
-use crate::machine::kv::TooLong;
 
 #[derive(Debug, Error)]
 pub enum LoadError {

@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 
 use ahash::AHashMap;
 use hdrhistogram::Histogram;
+use synod_paxos::limits::MAX_JOINED;
+use synod_paxos::{Outcome, Rejected};
 
 use super::{Latency, Load, LoadError, LoadReport, Outcomes};
 use crate::client::driver::{ClientError, Driver, EndedRequest};
 use crate::client::net::Net;
 use crate::client::{MOST_BYTES, MOST_REQUESTS};
 use crate::config::ClusterConfig;
-use crate::paxos::limits::MAX_JOINED;
-use crate::paxos::{Outcome, Rejected};
 use crate::wire::keys::Access;
 
 /// Requests that are due within this time are sent together. The load would otherwise spin at high rates.

@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
+use synod_base::codec::fields::Writer;
+use synod_machine::batch::{ALWAYS_FOR_EVER, MARK, SET};
+use synod_machine::kv::{GET, MAX_ENTRY, TooLong};
+use synod_paxos::limits::{MAX_COMMAND, MAX_JOINED};
+use synod_paxos::{Outcome, Rejected, RequestId, StoreFull, Unknown};
 
 use super::LoadError;
 use crate::client::driver::{ClientError, Driver, EndedRequest, SessionKey};
 use crate::client::net::Net;
-use crate::codec::fields::Writer;
 use crate::config::ClusterConfig;
-use crate::machine::batch::{ALWAYS_FOR_EVER, MARK, SET};
-use crate::machine::kv::{GET, MAX_ENTRY, TooLong};
-use crate::paxos::limits::{MAX_COMMAND, MAX_JOINED};
-use crate::paxos::{Outcome, Rejected, RequestId, StoreFull, Unknown};
 use crate::wire::keys::Access;
 
 /// The prefix of all keys.
@@ -403,8 +403,9 @@ impl LoadGenerator {
 
 #[cfg(test)]
 mod tests {
+    use synod_machine::batch::{KvCondition, KvOperation};
+
     use super::*;
-    use crate::machine::batch::{KvCondition, KvOperation};
 
     #[test]
     fn a_put_is_encoded_like_any_other() {

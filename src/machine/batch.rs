@@ -7,19 +7,19 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
+use synod_base::codec::fields::Reader;
+use synod_base::codec::{self, LENGTH};
+use synod_paxos::limits::{MAX_COMMAND, MAX_REPLY};
 
 use super::append;
 use super::kv::{Bytes, KvStore, MAX_ENTRY, MAX_KEY, TooLong};
-use crate::codec::fields::Reader;
-use crate::codec::{self, LENGTH};
-use crate::paxos::limits::{MAX_COMMAND, MAX_REPLY};
 
-/// No [`KvCommand`](crate::KvCommand) begins like this. Old logs may hold any bytes, which must not become commands.
-pub(crate) const MARK: &[u8] = b"\xffkv2";
+/// No [`KvCommand`](crate::kv::KvCommand) begins like this. Old logs may hold any bytes, which must not become commands.
+pub const MARK: &[u8] = b"\xffkv2";
 
 /// The index of [`KvOperation::Set`] in its enum, and the bytes after its value if it has no condition and no expiry.
-pub(crate) const SET: u8 = 3;
-pub(crate) const ALWAYS_FOR_EVER: [u8; 2] = [0, 0];
+pub const SET: u8 = 3;
+pub const ALWAYS_FOR_EVER: [u8; 2] = [0, 0];
 
 /// The reply to a batch with one write that has taken effect.
 pub(super) const CHANGED: [u8; 2] = [3, 1];
@@ -34,6 +34,7 @@ const SMALL: usize = 16;
 ///
 /// ```
 /// use std::time::Duration;
+/// # mod synod { pub use synod_machine::{batch::*, kv::*}; pub use synod_paxos::StateMachine; }
 /// use synod::{KvCondition, KvOperation, KvResult, KvStore, StateMachine};
 ///
 /// let (key, value) = (b"lock".to_vec(), b"mine".to_vec());
@@ -63,7 +64,7 @@ pub enum KvOperation {
         /// If false, all values of the page are empty.
         values: bool,
     },
-    /// Sets the value of a key, and replaces its expiry. Unlike [`KvCommand::Put`](crate::KvCommand::Put), it does not
+    /// Sets the value of a key, and replaces its expiry. Unlike [`KvCommand::Put`](crate::kv::KvCommand::Put), it does not
     /// return the old value, which makes it faster for long values.
     Set {
         /// The key to write.
@@ -183,9 +184,9 @@ impl KvResult {
 
 /// A batch that is being filled.
 #[derive(Debug)]
-pub(crate) struct BatchBuilder {
-    pub(crate) bytes: Bytes,
-    pub(crate) operations: usize,
+pub struct BatchBuilder {
+    pub bytes: Bytes,
+    pub operations: usize,
 }
 
 impl Default for BatchBuilder {
@@ -196,7 +197,7 @@ impl Default for BatchBuilder {
 
 impl BatchBuilder {
     /// Adds all of these operations, or none.
-    pub(crate) fn push(&mut self, more: &[KvOperation]) -> Result<(), TooLong> {
+    pub fn push(&mut self, more: &[KvOperation]) -> Result<(), TooLong> {
         let before = self.bytes.len();
         more.iter().for_each(|operation| append(operation, &mut self.bytes));
         let after = self.bytes.len();
@@ -296,9 +297,9 @@ impl KvStore {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use synod_paxos::StateMachine;
 
     use super::*;
-    use crate::StateMachine;
 
     fn set(key: &[u8], value: &[u8]) -> KvOperation {
         let (condition, expire) = (KvCondition::Always, Some(Duration::MAX));

@@ -9,11 +9,12 @@
 use std::slice;
 use std::time::Duration;
 
+use synod_paxos::RestoreError;
+use synod_paxos::machine::timer_lag::timer_time;
+
 use super::batch::{BatchBuilder, KvExpiry, KvOperation};
 use super::kv::Bytes;
 use super::shared_map::SharedMap;
-use crate::paxos::RestoreError;
-use crate::paxos::machine::timer_lag::timer_time;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Timers {
@@ -147,8 +148,11 @@ impl Timers {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::StateMachine;
+
     use super::*;
-    use crate::{KvCommand, KvCondition, KvResult, KvStore, MAX_BATCH, MAX_ENTRY, StateMachine};
+    use crate::batch::{KvCondition, KvResult, MAX_BATCH};
+    use crate::kv::{KvCommand, KvStore, MAX_ENTRY};
 
     fn set(key: &[u8], millis: u64) -> KvOperation {
         let expire = Some(Duration::from_millis(millis));

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
+use synod_base::codec::fields::{Reader, Writer};
+use synod_base::codec::{self, LENGTH};
+use synod_paxos::limits::{MAX_COMMAND, MAX_REPLY};
+use synod_paxos::{RestoreError, StateMachine};
 use thiserror::Error;
 
 use super::batch::{CHANGED, KvCondition, KvOperation, answer, plain_set};
 use super::expiry::{TIMER, Timers};
 use super::shared_map::{SharedMap, Size};
 use super::{append, encode, restore};
-use crate::codec::fields::{Reader, Writer};
-use crate::codec::{self, LENGTH};
-use crate::paxos::limits::{MAX_COMMAND, MAX_REPLY};
-use crate::paxos::{RestoreError, StateMachine};
 
 /// The bytes of a key or a value.
 pub type Bytes = Vec<u8>;
@@ -116,7 +116,7 @@ impl ValueReply {
 }
 
 /// The indexes of [`KvCommand::Get`] and [`KvCommand::Put`] in their enum.
-pub(crate) const GET: u8 = 0;
+pub const GET: u8 = 0;
 const PUT: u8 = 1;
 
 /// The error for a command that is too long to send. The field is the length of the command in
@@ -131,7 +131,7 @@ pub const MAX_ENTRY: usize = if MAX_COMMAND < MAX_REPLY { MAX_COMMAND } else { M
 
 /// The maximum length of a key that is written. A listing could not go on after a longer one, because the key and the
 /// other operands must fit into the command for the next page.
-pub(crate) const MAX_KEY: usize = MAX_COMMAND - 22;
+pub const MAX_KEY: usize = MAX_COMMAND - 22;
 
 /// The approximate memory that an entry takes in addition to its key and value, in bytes.
 const ENTRY: u64 = 128;
@@ -227,7 +227,8 @@ impl KvStore {
     }
 
     /// The part of the [footprint](StateMachine::footprint) that belongs to the keys with this prefix.
-    pub(crate) fn footprint_of(&self, prefix: &[u8]) -> u64 {
+    #[doc(hidden)]
+    pub fn footprint_of(&self, prefix: &[u8]) -> u64 {
         self.footprint_by(|map| map.size_of(prefix))
     }
 
@@ -248,7 +249,8 @@ impl KvStore {
     }
 
     /// Whether this command changes no key that lacks the prefix.
-    pub(crate) fn writes_only(prefix: &[u8], command: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn writes_only(prefix: &[u8], command: &[u8]) -> bool {
         use KvCommand::{CompareAndSet, Delete, Get, List, Put};
         match KvCommand::decode(command) {
             Some(Get { .. } | List { .. }) => true,
@@ -468,9 +470,6 @@ impl StateMachine for KvStore {
 }
 
 #[cfg(test)]
-pub(crate) use tests::commands;
-
-#[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
@@ -478,7 +477,7 @@ mod tests {
 
     /// Generates commands whose keys and values consist of these bytes. Many keys are equal, and
     /// some values are long.
-    pub(crate) fn commands(
+    fn commands(
         byte: impl Strategy<Value = u8> + Clone + 'static,
     ) -> impl Strategy<Value = KvCommand> {
         // A command has at most three keys and values, so even three long ones fit into it.

@@ -250,7 +250,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::machine::{encode, restore};
+    use crate::{encode, restore};
 
     /// Keys that are prefixes of each other, end in zeros, or differ only after a long common part.
     fn keys() -> impl Strategy<Value = Vec<u8>> {

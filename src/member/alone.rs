@@ -3,9 +3,10 @@
 //! Such an acceptor is a quorum by itself, so its member asks no peer before it takes part. But nobody else can have
 //! closed its epoch. If the cluster's file is of a later epoch, the journal must have the vote for that Close.
 
+use synod_paxos::{DiskId, Record, Vote};
+
 use crate::config::ClusterConfig;
 use crate::membership::Membership;
-use crate::paxos::{DiskId, Record, Vote};
 
 /// The epoch that the acceptor `role` has decided alone, if its records lack the end of that epoch.
 pub(super) fn forgotten_close(
@@ -30,8 +31,9 @@ pub(super) fn forgotten_close(
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::{Ballot, Command, Decree, Instance};
+
     use super::*;
-    use crate::paxos::{Ballot, Command, Decree, Instance};
 
     fn founded_by(members: u16) -> ClusterConfig {
         ClusterConfig::sample("c", members, 7101).unwrap().parse().unwrap()

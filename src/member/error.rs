@@ -4,11 +4,11 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use synod_paxos::{MembersError, Outdated};
 use thiserror::Error;
 
 use crate::advice::{self, Remedy, listen_everywhere};
 use crate::config::Address;
-use crate::paxos::{MembersError, Outdated};
 use crate::storage::journal::disk::{JournalError, advice};
 use crate::storage::journal::peers::PeersError;
 use crate::storage::snapshots::SnapshotError;

@@ -4,8 +4,9 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use synod_paxos::AnyStateMachine;
+
 use crate::config::{BEGINS, ClusterConfig};
-use crate::paxos::AnyStateMachine;
 use crate::storage::snapshots::{SnapshotFile, Stored};
 
 impl ClusterConfig {

@@ -5,6 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use synod_machine::UNNAMED;
+use synod_paxos::{AnyStateMachine, DiskId, Node, Record, Saving};
+
 use super::alone::forgotten_close;
 use super::error::{MemberError, StartError};
 use crate::config::{Address, BEGINS, ClusterConfig, MemberConfig, check_name};
@@ -26,10 +29,8 @@ use crate::host::relays::Relays;
 use crate::host::snapshots::Snapshots;
 use crate::host::submitter::Submitter;
 use crate::host::submitter::clock_file::ClockFile;
-use crate::machine::UNNAMED;
 use crate::membership::identity::{ClusterIdentity, StateDigest};
 use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
-use crate::paxos::{AnyStateMachine, DiskId, Node, Record, Saving};
 use crate::storage::disk_machine::{self, Home, OnDisk};
 use crate::storage::journal::Journal;
 use crate::storage::journal::disk::{
@@ -275,7 +276,7 @@ impl<'a> Installation<'a> {
 
     /// The name under which this state machine takes part.
     fn name_of(&self, machine: &AnyStateMachine) -> Result<&str, MemberError> {
-        let name = crate::machine::name_of(machine, &self.cluster.machine);
+        let name = synod_machine::name_of(machine, &self.cluster.machine);
         check_name(name, "a state machine").map_err(MemberError::Unknown)?;
         if machine.version() > 0 && [UNNAMED, &self.cluster.machine].contains(&name) {
             let words = format!(

@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::Path;
 
+use synod_paxos::AnyStateMachine;
+
 use super::MemberError;
 use crate::config::{ClusterConfig, MemberConfig};
 use crate::env::panics::holding_panics;
-use crate::paxos::AnyStateMachine;
 use crate::system::memory_of_bsd;
 
 /// The memory that a member needs for each byte of its store, at most: three versions of the store while a snapshot is

@@ -22,6 +22,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, TryRecvError};
+use synod_base::text::unknown;
+use synod_paxos::AnyStateMachine;
 use thiserror::Error;
 
 pub use self::error::MemberError;
@@ -48,10 +50,8 @@ use crate::net::local::LocalLink;
 use crate::net::lossy::{Losses, Lossy};
 use crate::net::pump::End;
 use crate::net::pump::door::Door;
-use crate::paxos::AnyStateMachine;
 use crate::storage::journal::disk::Recovered;
 use crate::storage::recording::{self, Recorder};
-use crate::text::unknown;
 use crate::wire::keys::Keyring;
 use crate::wire::me::Me;
 
@@ -493,12 +493,13 @@ mod tests {
     use std::assert_matches;
     use std::net::UdpSocket;
 
+    use synod_machine::Machine;
+    use synod_paxos::Outcome;
+
     use super::*;
     use crate::client::Client;
-    use crate::machine::Machine;
+    use crate::fixtures::common::Temporary;
     use crate::membership::party::ROLE_KINDS;
-    use crate::paxos::Outcome;
-    use crate::tests::common::Temporary;
 
     /// Programs written for earlier versions can still start members with methods of the configuration.
     #[test]

@@ -10,12 +10,12 @@ use std::task::{Context, Poll};
 use std::thread;
 use std::time::Duration;
 
+use synod_paxos::Instance;
 use thiserror::Error;
 
 use crate::env::threads::waker;
 use crate::env::{Environment, LONGEST};
 use crate::host::readers::{Desk, Failure, Order, Wanted};
-use crate::paxos::Instance;
 use crate::storage::disk_machine::Place;
 
 /// Looks at the state machine of a [`Member`](crate::Member), at any member that has a leader.

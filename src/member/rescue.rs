@@ -13,6 +13,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde::Serialize;
+use synod_paxos::learner::Learner;
+use synod_paxos::{AnyStateMachine, Instance, Record, Retention, Snapshot, Standing, Vote};
 use thiserror::Error;
 
 use super::stopped::{StoppedMember, Votes};
@@ -20,8 +22,6 @@ use super::{Member, MemberError};
 use crate::config::{BEGINS, ClusterConfig};
 use crate::env::Environment;
 use crate::membership::identity::ClusterIdentity;
-use crate::paxos::learner::Learner;
-use crate::paxos::{AnyStateMachine, Instance, Record, Retention, Snapshot, Standing, Vote};
 use crate::storage::snapshots::{BEGINNING, Origin, SnapshotFile, Stored};
 
 /// The reason why a member's state cannot be saved.

@@ -9,6 +9,8 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use synod_paxos::State;
+use synod_paxos::limits::MAX_DATAGRAM;
 
 use crate::compat::HostError;
 use crate::env::Environment;
@@ -28,8 +30,6 @@ use crate::net::pump::door::Door;
 use crate::net::pump::{End, Pump, Source, Turn};
 use crate::net::udp::timer::QuicTimer;
 use crate::net::udp::{Network, Udp};
-use crate::paxos::State;
-use crate::paxos::limits::MAX_DATAGRAM;
 use crate::storage::journal::Journal;
 
 /// The maximum number of datagrams that wait between the socket and the actor.

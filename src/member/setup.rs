@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::config::ClusterConfig;
-use crate::env::buggify::{Buggify, Site};
-use crate::membership::party::Party;
-use crate::paxos::limits::MAX_COMMAND;
-use crate::paxos::pieces::PIECE;
-use crate::paxos::{
+use synod_paxos::limits::MAX_COMMAND;
+use synod_paxos::pieces::PIECE;
+use synod_paxos::{
     Acceptor, AcceptorSet, AnyStateMachine, DiskId, Leader, Limits, MAX_ACCEPTORS, Members,
     MembersError, Role, Setup, Start,
 };
+
+use crate::config::ClusterConfig;
+use crate::env::buggify::{Buggify, Site};
+use crate::membership::party::Party;
 use crate::wire::{HEADER, WIDE_DATAGRAMS};
 
 /// The maximum size of a frame with a batch that is sent again, in bytes. Stored recordings depend on it.
@@ -30,7 +31,8 @@ impl ClusterConfig {
 
     /// The member's role of this kind, in the form that the protocol uses. The role applies commands to the state
     /// machine `machine`.
-    pub(crate) fn role(
+    #[doc(hidden)]
+    pub fn role(
         &self,
         party: Party,
         disk: DiskId,

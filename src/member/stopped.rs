@@ -4,16 +4,17 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use synod_machine::name_of;
+use synod_paxos::{AnyStateMachine, Record, Snapshot};
+
 use super::MemberError;
 use crate::config::{BEGINS, ClusterConfig};
 use crate::env::Environment;
 use crate::env::folder::Folder;
 use crate::host::divergence::Divergence;
-use crate::machine::name_of;
 use crate::membership::Membership;
 use crate::membership::identity::ClusterIdentity;
 use crate::membership::party::{ROLE_KINDS, RoleKind};
-use crate::paxos::{AnyStateMachine, Record, Snapshot};
 use crate::storage::epoch;
 use crate::storage::journal::disk::{JournalError, records};
 use crate::storage::journal::identity::{Label, PANICS};

@@ -20,11 +20,11 @@ use std::io;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use synod_paxos::{AcceptorId, LeaderId};
 
 use super::party::Party;
 use super::{NEWEST_VERSION, OLDEST_VERSION};
 use crate::env::{Random, SystemRandom};
-use crate::paxos::{AcceptorId, LeaderId};
 
 /// The random id of a cluster. The command `synod init` draws this id, so two clusters have different ids even if their
 /// names are equal.
@@ -52,7 +52,8 @@ impl ClusterId {
         ClusterId(number).with_first_version(8)
     }
 
-    pub(crate) fn with_first_version(self, version: u8) -> Self {
+    #[doc(hidden)]
+    pub fn with_first_version(self, version: u8) -> Self {
         ClusterId(self.0 & !0xff_ffff_ffff | u128::from(VERSION_MARK) << 8 | u128::from(version))
     }
 

@@ -1,4 +1,4 @@
-//! The members of an [epoch](crate::paxos::epoch) with their names and addresses.
+//! The members of an [epoch](synod_paxos::epoch) with their names and addresses.
 //!
 //! The log alone decides who votes: the actors read the Closes themselves. A host needs the membership to find the
 //! other members, to shake hands with them, and to notice that its role has been removed.
@@ -10,12 +10,12 @@ pub mod party;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use synod_base::codec;
+use synod_paxos::limits::MAX_COMMAND;
+use synod_paxos::{DiskId, Epoch, LeaderId, Participant, Quorums, Roster};
 
 use self::identity::ClusterIdentity;
 use self::party::Party;
-use crate::codec;
-use crate::paxos::limits::MAX_COMMAND;
-use crate::paxos::{DiskId, Epoch, LeaderId, Participant, Quorums, Roster};
 
 /// The oldest version of the protocol between members that this program speaks. A cluster keeps the version of its
 /// epoch, so a later program must still speak this one, in frames and in files, until all members speak the next.
@@ -24,7 +24,7 @@ pub const OLDEST_VERSION: u8 = 7;
 /// The newest version that this program speaks. New clusters begin with it.
 pub const NEWEST_VERSION: u8 = 8;
 
-/// The first version whose leaders understand [even strides](crate::paxos::pieces::Piece::even_stride).
+/// The first version whose leaders understand [even strides](synod_paxos::pieces::Piece::even_stride).
 pub const EVEN_STRIDES_VERSION: u8 = 8;
 
 /// One role of a member.

@@ -3,11 +3,11 @@
 use std::fmt;
 
 use serde::Serialize;
+use synod_paxos::{Ballot, Decree, Instance, LeaderId};
+use synod_paxos::{Record, Vote};
 
 use super::Membership;
 use super::party::Party;
-use crate::paxos::{Ballot, Decree, Instance, LeaderId};
-use crate::paxos::{Record, Vote};
 
 /// Replaces the protocol's names by the members' names from the configuration file, for display: for example `L2` by
 /// `n2`, and the ballot `3.L2` by `3.n2`. A role without a configured name keeps the protocol's name.
@@ -126,9 +126,10 @@ impl fmt::Display for NamedRecord {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::AcceptorId;
+
     use super::*;
     use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
-    use crate::paxos::AcceptorId;
 
     #[test]
     fn leaders_and_acceptors_have_the_names_in_the_file() {

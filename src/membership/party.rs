@@ -4,9 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
-
-use crate::paxos::epoch::actor_id::{id_of, number_of};
-use crate::paxos::{AcceptorId, LeaderId};
+use synod_paxos::epoch::actor_id::{id_of, number_of};
+use synod_paxos::{AcceptorId, LeaderId};
 
 /// The kind of a role: leader or acceptor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,9 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Waker;
 
 use stateright::actor::Id;
+use synod_paxos::epoch::actor_id;
 
 use crate::membership::party::Party;
-use crate::paxos::epoch::actor_id;
 use crate::wire::datagram::{BATCH_BYTES, Datagram};
 
 /// The maximum size of the frames that wait for one receiver, in bytes. A leader handles all of them in one turn.
@@ -186,8 +186,9 @@ impl ClientEnd {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::LeaderId;
+
     use super::*;
-    use crate::paxos::LeaderId;
 
     const SEAT: Seat = (Party::Leader(LeaderId(1)), 3);
 

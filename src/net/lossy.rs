@@ -77,9 +77,10 @@ impl<S: Source> Source for Lossy<S> {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::{Instance, LeaderId};
+
     use super::*;
     use crate::env::SystemRandom;
-    use crate::paxos::{Instance, LeaderId};
     use crate::status::StatusRequest;
     use crate::wire::{Header, encode_one};
 

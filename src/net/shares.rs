@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::hash::Hash;
 
 use ahash::AHashMap;
-
-use crate::paxos::{Invariants, holds};
+use synod_paxos::{Invariants, holds};
 
 /// A sender with fewer items than this may use any free place, so that a short queue is not wasted.
 const FEW: usize = 8;

@@ -17,6 +17,8 @@ use quinn_udp::RecvMeta;
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, SockRef, Socket, Type};
 use stateright::actor::Id;
+use synod_paxos::epoch::actor_id;
+use synod_paxos::limits::MAX_DATAGRAM;
 
 use self::readable::ReadableClients;
 use self::shared::Reading;
@@ -29,8 +31,6 @@ use crate::env::counters::Counter;
 use crate::env::rate_limit::RateLimit;
 use crate::env::{Clock, Random, SystemClock, SystemRandom};
 use crate::membership::party::Party;
-use crate::paxos::epoch::actor_id;
-use crate::paxos::limits::MAX_DATAGRAM;
 use crate::system::sockets::{self, Offload, PLAIN_DATAGRAM, dropped, is_passing, mtu_of_loopback};
 use crate::wire::authenticator::{Authenticator, Denied, REFUSAL, room};
 use crate::wire::datagram::Datagram;
@@ -837,8 +837,9 @@ impl Met {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::{AcceptorId, LeaderId};
+
     use super::*;
-    use crate::paxos::{AcceptorId, LeaderId};
     use crate::wire::keys::{Access, Keys};
     use crate::wire::{HEADER, Header, Kind, open, seal};
 

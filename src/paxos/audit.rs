@@ -46,7 +46,8 @@ impl Audit {
             for (first, _, decrees) in open.filter(|(_, voted, _)| (rules.doubts)(*voted, ballot)) {
                 self.doubted.insert(first, (), &decrees);
             }
-            (self.ballot, self.chosen) = (ballot, chosen);
+            self.ballot = ballot;
+            self.chosen = chosen;
         }
     }
 
@@ -62,7 +63,6 @@ impl Audit {
     }
 
     /// Returns the instance before which the primary of this ballot has said that it knows all decrees.
-    #[cfg(feature = "check")]
     pub(super) fn vouched_by(&self, ballot: Ballot) -> Instance {
         if ballot == self.ballot { self.chosen } else { Instance(0) }
     }

@@ -107,7 +107,8 @@ impl Block {
 
     fn encode(all: &[Block]) -> Vec<u8> {
         let parts = || all.iter().map(|block| block.parts(0..usize::MAX));
-        let (mut bytes, mut before) = (Vec::new(), 0);
+        let mut bytes = Vec::new();
+        let mut before = 0;
         let count: usize = all.iter().map(Block::len).sum();
         let size: usize = all.iter().map(Block::size).sum();
         bytes.reserve_exact(size - count * (DECREE - HEAD) + size_of::<u32>());
@@ -251,7 +252,9 @@ impl BlockBuilder {
 impl FromIterator<Decree> for Block {
     fn from_iter<I: IntoIterator<Item = Decree>>(decrees: I) -> Self {
         let mut builder = BlockBuilder::default();
-        decrees.into_iter().for_each(|decree| builder.push(decree.view()));
+        for decree in decrees {
+            builder.push(decree.view());
+        }
         builder.finish()
     }
 }
@@ -281,7 +284,9 @@ impl PartialOrd for Block {
 impl Hash for Block {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.len().hash(hasher);
-        self.iter().for_each(|decree| decree.hash(hasher));
+        for decree in self.iter() {
+            decree.hash(hasher);
+        }
     }
 }
 
@@ -298,18 +303,20 @@ const PACKED: u64 = 0xffff;
 
 impl Serialize for Block {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        match out.is_human_readable() {
-            true => out.collect_seq(self.decrees()),
-            false => (PACKED, Bytes::new(&self.encoded())).serialize(out),
+        if out.is_human_readable() {
+            out.collect_seq(self.decrees())
+        } else {
+            (PACKED, Bytes::new(&self.encoded())).serialize(out)
         }
     }
 }
 
 impl<'de> Deserialize<'de> for Block {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        match from.is_human_readable() {
-            true => Vec::deserialize(from).map(Block::from_iter),
-            false => from.deserialize_tuple(usize::MAX, BytesOrList),
+        if from.is_human_readable() {
+            Vec::deserialize(from).map(Block::from_iter)
+        } else {
+            from.deserialize_tuple(usize::MAX, BytesOrList)
         }
     }
 }
@@ -338,10 +345,10 @@ pub(super) mod tests {
 
     use proptest::prelude::*;
     use rustc_hash::FxBuildHasher;
+    use synod_base::codec;
 
     use super::*;
-    use crate::codec;
-    use crate::paxos::message::Command;
+    use crate::message::Command;
 
     pub(in super::super) fn decrees() -> impl Strategy<Value = Vec<Decree>> {
         let fields = (any::<(u128, u64, u64, u64)>(), prop::collection::vec(any::<u8>(), 0..9));

@@ -133,7 +133,9 @@ impl Client {
             Timer::Retry => state.session.on_retry(asking),
             Timer::GiveUp => {
                 let oldest = state.session.oldest();
-                oldest.into_iter().for_each(|handle| state.session.give_up(handle, asking));
+                if let Some(handle) = oldest {
+                    state.session.give_up(handle, asking);
+                }
             }
             Timer::Idle => {
                 state.session.close(asking);
@@ -161,11 +163,9 @@ impl Client {
         input(state, &mut asking);
         let Asking { sends, settled, retry, .. } = asking;
         for (leader, message) in sends {
-            self.setup
-                .members
-                .leader(leader)
-                .into_iter()
-                .for_each(|id| step.send(id, message.clone()));
+            if let Some(id) = self.setup.members.leader(leader) {
+                step.send(id, message);
+            }
         }
         state.outcomes.extend(settled);
         match retry {

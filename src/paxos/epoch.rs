@@ -116,12 +116,15 @@ impl Roster {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let from = &mut Words(bytes);
         let seat = |from: &mut Words<'_>| {
-            let (place, id) = (from.take()?, id_of(from.take()?));
+            let place = from.take()?;
+            let id = id_of(from.take()?);
             let disk = DiskId(from.take::<u128>()? | from.take::<u128>()? << 64);
             Some(Participant { place, id, disk })
         };
         let set = |from: &mut Words<'_>| from.take().map(AcceptorSet);
-        let (number, leaders, acceptors) = (from.take()?, from.list(seat)?, from.list(seat)?);
+        let number = from.take()?;
+        let leaders = from.list(seat)?;
+        let acceptors = from.list(seat)?;
         let quorums = match from.take::<u8>()? {
             0 => Quorums::Majority,
             1 => Quorums::Sizes { phase1: from.take()?, phase2: from.take()? },
@@ -169,7 +172,7 @@ pub struct Epoch {
     /// The instance after the Close.
     pub begin: Instance,
     /// The payload of the Close; empty in epoch 0.
-    #[serde(with = "crate::paxos::encoding::bytes")]
+    #[serde(with = "crate::encoding::bytes")]
     pub close: Arc<[u8]>,
 }
 

@@ -22,6 +22,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use synod_base::queue_map::QueueMap;
+use synod_base::table::Table;
 
 use super::epoch::Epoch;
 use super::invariants::{Invariants, holds};
@@ -32,8 +34,6 @@ use super::machine::{Answer, AnyStateMachine, Checkpointed, Panic};
 use super::message::{ClientId, CommandRef, Instance, Message, Refusal, RequestId, StoreFull};
 use super::pieces::{INCOMPLETE, Joined, Piece, Pieces};
 use super::rules::Rules;
-use crate::queue_map::QueueMap;
-use crate::table::Table;
 
 /// The state machine, the instances of the applied commands, and the client sessions.
 ///
@@ -151,7 +151,8 @@ impl Executor {
         if self.sessions.recent.front().is_some_and(|(oldest, _)| oldest.plus(lease) <= instance) {
             self.sessions.expire(instance, lease, rules);
         }
-        let (id, position) = (command.id, self.count());
+        let id = command.id;
+        let position = self.count();
         let Sessions { clients, recent, reply_bytes: kept, time, pieces, .. } = &mut self.sessions;
         let session = match clients.get_mut(&id.client) {
             Some(session) => session,
@@ -166,7 +167,8 @@ impl Executor {
         // The new reply takes over the memory of one that the client has acknowledged.
         let spare = session.answers.pop_below(&command.acknowledged).map(|done| done.answer);
         *kept -= spare.as_ref().map_or(0, Answer::reply_bytes);
-        let (machine, before) = (&mut self.machine, &self.applied);
+        let machine = &mut self.machine;
+        let before = &self.applied;
         let piece = Piece::decode(command.payload).filter(|it| (rules.is_piece)(it.bytes.len()));
         let answer = match piece.map(|piece| pieces.add(instance, piece, rules)) {
             None => machine.apply(instance, command, before, log, spare, rules),
@@ -251,11 +253,14 @@ impl Executor {
     /// A refusal is final, so it waits until the state machine has its newest version, which may take more.
     #[cold]
     fn admit_piece(&self, payload: &[u8]) -> Result<(), Refusal> {
-        let (piece, machine) = (Piece::decode(payload).ok_or(Refusal::TooLarge)?, self.machine());
-        match piece.whole <= machine.largest_command() {
-            true => Ok(()),
-            false if machine.active() < machine.version() => Err(Refusal::Overloaded),
-            false => Err(Refusal::TooLarge),
+        let piece = Piece::decode(payload).ok_or(Refusal::TooLarge)?;
+        let machine = self.machine();
+        if piece.whole <= machine.largest_command() {
+            Ok(())
+        } else if machine.active() < machine.version() {
+            Err(Refusal::Overloaded)
+        } else {
+            Err(Refusal::TooLarge)
         }
     }
 
@@ -361,7 +366,7 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    pub(crate) fn invariants(&self) -> Invariants {
+    pub fn invariants(&self) -> Invariants {
         self.pieces.invariants()?;
         let in_order = self.recent.iter().is_sorted_by(|(one, _), (next, _)| one < next);
         holds(in_order && self.bare <= self.recent.len(), "recent requests are out of order")?;
@@ -495,12 +500,13 @@ const _: () = assert!(
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::*;
-    use crate::paxos::Command;
-    use crate::paxos::limits::MAX_REPLY;
-    use crate::paxos::machine::{RestoreError, StateMachine};
-    use crate::paxos::rules::PAXOS;
     use proptest::prelude::*;
+
+    use super::*;
+    use crate::Command;
+    use crate::limits::MAX_REPLY;
+    use crate::machine::{RestoreError, StateMachine};
+    use crate::rules::PAXOS;
 
     const CLIENT: ClientId = ClientId::original(1);
     const EVERYTHING: Retention = Retention { lease: u64::MAX, reply_bytes: u64::MAX };

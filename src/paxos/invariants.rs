@@ -52,7 +52,8 @@ impl State {
     fn size(&self) -> usize {
         match self {
             State::Leader(leader) => {
-                let (learner, executor) = (&leader.learner, &leader.executor);
+                let learner = &leader.learner;
+                let executor = &leader.executor;
                 let known = learner.stored();
                 known + executor.sessions().answers().count() + executor.sessions().clients()
             }
@@ -129,7 +130,8 @@ impl leader::State {
 
     fn follows(&self, before: &leader::State) -> Invariants {
         holds(self.round >= before.round, "the last round has gone back")?;
-        let (epoch, earlier) = (self.epoch().number, before.epoch().number);
+        let epoch = self.epoch().number;
+        let earlier = before.epoch().number;
         holds(
             (epoch, self.seen) >= (earlier, before.seen),
             "the highest ballot heard of has gone back",
@@ -145,11 +147,13 @@ impl leader::State {
             .all(stands);
         holds(known, "what was known to be chosen is not any more")?;
         let applied = |of: &leader::State| {
-            let (count, applied) = (of.executor.count(), of.executor.applied());
+            let count = of.executor.count();
+            let applied = of.executor.applied();
             let first = count - applied.len() as u64;
             applied.iter().copied().zip(first..).collect::<BTreeMap<_, _>>()
         };
-        let (now, then) = (applied(self), applied(before));
+        let now = applied(self);
+        let then = applied(before);
         let stands = |(at, place): (&Instance, &u64)| {
             *at < self.learner.trimmed() || now.get(at) == Some(place)
         };
@@ -201,29 +205,29 @@ impl Checks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::client::Client;
-    use crate::paxos::leader::promise_pages::PromisePages;
-    use crate::paxos::leader::{Candidate, Leader, Primary, Stance, Start};
-    use crate::paxos::message::{ClientId, Command, Decree, Instance, RequestId};
-    use crate::paxos::quorum::{AcceptorId, AcceptorSet};
-    use crate::paxos::{
+    use crate::client::Client;
+    use crate::leader::promise_pages::PromisePages;
+    use crate::leader::{Candidate, Leader, Primary, Stance, Start};
+    use crate::message::{ClientId, Command, Decree, Instance, RequestId};
+    use crate::quorum::{AcceptorId, AcceptorSet};
+    use crate::tests::machines::Tape;
+    use crate::{
         AnyStateMachine, Ballot, Batch, LeaderId, Limits, Members, Message, Node, Quorums, Role,
         Saving, Setup, Timing, Vote,
     };
-    use crate::tests::machines::WELL;
     use stateright::actor::{Actor, Id, Out};
     use std::borrow::Cow;
     use std::sync::Arc;
 
     fn command(sequence: u64) -> Command {
         let id = RequestId { client: ClientId::original(1), sequence };
-        Command { id, acknowledged: 0, payload: [][..].into() }
+        Command { id, acknowledged: 0, payload: [7].into() }
     }
 
     fn setup() -> Arc<Setup> {
         let acceptors = vec![Id::from(1), Id::from(2)];
         let members = Members::new(vec![Id::from(0)], acceptors, Quorums::Majority).unwrap();
-        let reductions = crate::paxos::Reductions::NONE.without(&[crate::paxos::Switch::Batching]);
+        let reductions = crate::Reductions::NONE.without(&[crate::Switch::Batching]);
         Arc::new(Setup { reductions, ..Setup::new(members, Limits::default()) })
     }
 
@@ -235,7 +239,7 @@ mod tests {
             start: Start::Campaign,
             asks: AcceptorSet::all(2),
             backlog: Vec::new(),
-            machine: AnyStateMachine::new(WELL),
+            machine: AnyStateMachine::new(Tape::default()),
             setup: setup(),
         };
         let node = Node::new(Role::Leader(leader), Saving::Changes, Timing::NEVER);
@@ -358,7 +362,7 @@ mod tests {
 
     #[test]
     fn checks_take_a_constant_time_per_step() {
-        let mut large = crate::paxos::acceptor::State::default();
+        let mut large = crate::acceptor::State::default();
         assert_eq!(State::Acceptor(large.clone()).size(), 0);
         let (_, mut broken) = states();
         broken.round += 1;

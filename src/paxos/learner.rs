@@ -86,7 +86,7 @@ impl Learner {
     }
 
     /// Moves the decrees from this instance on into the backlog.
-    pub(crate) fn defer(&mut self, from: Instance) {
+    pub fn defer(&mut self, from: Instance) {
         let deferred = from..self.first_unchosen();
         for (first, (), decrees) in self.prefix.spans(deferred.clone()).rev() {
             self.beyond.insert(first, (), &decrees);
@@ -222,9 +222,10 @@ impl Learner {
                 }
             };
             (rules.count)(&mut voters, acceptor);
-            match (rules.is_chosen)(members, voters) {
-                true => self.learn(start, &decrees),
-                false => votes.insert(start, voters, &decrees),
+            if (rules.is_chosen)(members, voters) {
+                self.learn(start, &decrees)
+            } else {
+                votes.insert(start, voters, &decrees)
             }
             from = span(start, &decrees).end;
         }
@@ -292,12 +293,14 @@ impl Learner {
     /// Forgets everything from this instance on, and all votes.
     pub fn end_at(&mut self, end: Instance) {
         self.prefix.remove(end..ALL.end);
-        (self.beyond, self.votes) = Default::default();
+        self.beyond = Spans::default();
+        self.votes.clear();
     }
 
     /// Continues after a snapshot that covers all instances below `until`.
     pub(super) fn skip_to(&mut self, until: Instance) {
-        (self.trimmed, self.prefix) = (until, Spans::default());
+        self.trimmed = until;
+        self.prefix = Spans::default();
         self.beyond.remove(Instance(0)..until);
         self.forget_votes(Instance(0)..until);
         self.join(u64::MAX);
@@ -329,10 +332,10 @@ impl Learner {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::block::tests::decrees;
-    use crate::paxos::message::{Command, LeaderId, Vote};
-    use crate::paxos::quorum::Quorums;
-    use crate::paxos::rules::PAXOS;
+    use crate::block::tests::decrees;
+    use crate::message::{Command, LeaderId, Vote};
+    use crate::quorum::Quorums;
+    use crate::rules::PAXOS;
     use stateright::actor::Id;
 
     fn vote(instance: u64, round: u32) -> Vote {

@@ -98,7 +98,9 @@ impl LogTime {
 /// A log without ticks adds nothing to a hash. Stored recordings contain such hashes.
 impl Hash for LogTime {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.held.iter().for_each(|held| (held, &self.ticks).hash(hasher));
+        for held in self.held.iter() {
+            (held, &self.ticks).hash(hasher);
+        }
     }
 }
 
@@ -109,7 +111,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::paxos::{ClientId, Command, Executor, Limits, PAXOS, Refusal, RequestId, Retention};
+    use crate::{ClientId, Command, Executor, Limits, PAXOS, Refusal, RequestId, Retention};
 
     struct Log {
         executor: Executor,

@@ -7,7 +7,7 @@ mod any;
 mod checkpointed;
 mod defaults;
 mod skipped;
-pub(crate) mod timer_lag;
+pub mod timer_lag;
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-pub use self::any::{AnyStateMachine, AnyView, DigestJob, LEAST_DUE, Object};
+pub use self::any::{AnyStateMachine, AnyView, DigestJob, LEAST_DUE, Object, WrapsOnDisk};
 pub(super) use self::checkpointed::Checkpointed;
 pub use self::checkpointed::Panic;
 use self::defaults::Method;
@@ -30,6 +30,7 @@ use super::message::Instance;
 /// [`restore`](StateMachine::restore). All other methods are optional.
 ///
 /// ```
+/// # use synod_paxos as synod;
 /// use synod::{Answer, AnyStateMachine, RestoreError, StateMachine};
 ///
 /// /// Counts bytes.
@@ -92,7 +93,7 @@ use super::message::Instance;
 /// snapshot is never in memory as a whole. A large state machine should implement
 /// [`size`](StateMachine::size) too, so that snapshots are not written too often, and
 /// [`may_grow`](StateMachine::may_grow), so that primaries refuse commands before the members run
-/// out of memory. For a state that lives on disk, implement [`DiskMachine`](crate::DiskMachine) instead.
+/// out of memory. For a state that lives on disk, implement `DiskMachine` instead.
 pub trait StateMachine: Clone + Send + Sync + 'static {
     /// Applies a command, and returns the reply to its client. A reply may have at most 32 KiB; if
     /// it is longer, the client gets only its length: [`Answer::TooLong`].
@@ -119,7 +120,7 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
         self.apply_into(command, reply);
     }
 
-    /// Answers a command that changes nothing, so that [`Client::read`](crate::Client::read) needs no
+    /// Answers a command that changes nothing, so that `Client::read` needs no
     /// log entry. Writes the reply of [`apply`](StateMachine::apply) to the empty buffer, and returns
     /// true. Returns false for all other commands, which then go through the log.
     fn query(&self, _command: &[u8], _reply: &mut Vec<u8>) -> bool {
@@ -148,7 +149,7 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     /// campaign.
     ///
     /// ```
-    /// # use synod::{RestoreError, StateMachine};
+    /// # use synod_paxos::{RestoreError, StateMachine};
     /// /// Counts the primaries.
     /// #[derive(Clone)]
     /// struct Terms(u8);
@@ -171,7 +172,7 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     }
 
     /// The size of the largest command that the state machine takes: from 32 KiB, the default, to
-    /// [`LARGEST_COMMAND`](crate::LARGEST_COMMAND). Clients send larger commands than 32 KiB in pieces, and the state
+    /// `LARGEST_COMMAND`. Clients send larger commands than 32 KiB in pieces, and the state
     /// machine gets them whole.
     ///
     /// The result may depend only on the [`version`](StateMachine::version) that is active, and must never shrink. So in
@@ -347,7 +348,7 @@ impl RestoreError {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Answer {
     /// The reply of the state machine.
-    Reply(#[serde(with = "crate::paxos::encoding::bytes")] Arc<[u8]>),
+    Reply(#[serde(with = "crate::encoding::bytes")] Arc<[u8]>),
     /// The command was applied, but its reply was longer than 32 KiB, which is too long to send.
     /// The field is the length of the reply in bytes.
     TooLong(u64),
@@ -356,7 +357,7 @@ pub enum Answer {
     Panicked,
     /// The command was applied, but its reply was dropped to make room for other replies: see
     /// [`Limits::reply_bytes`](super::Limits::reply_bytes). The field is the length of the reply in
-    /// bytes, or 0 if the reply was lost in a restart of a [`DiskMachine`](crate::DiskMachine).
+    /// bytes, or 0 if the reply was lost in a restart of a `DiskMachine`.
     NotKept(u64),
 }
 
@@ -443,8 +444,8 @@ impl StateMachine for () {
 mod tests {
     use super::checkpointed::KEPT;
     use super::*;
-    use crate::paxos::message::{ClientId, Command, RequestId};
-    use crate::paxos::rules::PAXOS;
+    use crate::message::{ClientId, Command, RequestId};
+    use crate::rules::PAXOS;
     use proptest::prelude::*;
     use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 

@@ -165,7 +165,8 @@ pub struct RequestId {
 const NO_LEASE: Instance = Instance(u64::MAX);
 
 impl RequestId {
-    pub(crate) fn of_read(number: u128, sequence: u64) -> Self {
+    #[doc(hidden)]
+    pub fn of_read(number: u128, sequence: u64) -> Self {
         RequestId { client: ClientId { lease_start: NO_LEASE, number }, sequence }
     }
 
@@ -178,9 +179,10 @@ impl RequestId {
 
 impl fmt::Display for RequestId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.is_read() {
-            true => write!(f, "{}#read{}", self.client, self.sequence),
-            false => write!(f, "{}#{}", self.client, self.sequence),
+        if self.is_read() {
+            write!(f, "{}#read{}", self.client, self.sequence)
+        } else {
+            write!(f, "{}#{}", self.client, self.sequence)
         }
     }
 }
@@ -200,7 +202,7 @@ pub struct Command {
     /// leaders can forget these answers.
     pub acknowledged: u64,
     /// The input of the state machine, at most 32 KiB, or a piece of a larger one.
-    #[serde(with = "crate::paxos::encoding::bytes")]
+    #[serde(with = "crate::encoding::bytes")]
     pub payload: Arc<[u8]>,
 }
 
@@ -231,22 +233,26 @@ const STAMPED: u64 = 1 << 62;
 impl Command {
     /// A read that the leader which gets it answers from its own state. Without a query, the answer only names the end
     /// of the log.
-    pub(crate) fn local_read(id: RequestId, query: &[u8]) -> Self {
+    #[doc(hidden)]
+    pub fn local_read(id: RequestId, query: &[u8]) -> Self {
         Command { id, acknowledged: LOCAL, payload: query.into() }
     }
 
     /// Asks another follower to name the end of the log for a local read.
-    pub(crate) fn relayed_read(id: RequestId) -> Self {
+    #[doc(hidden)]
+    pub fn relayed_read(id: RequestId) -> Self {
         Command { id, acknowledged: RELAYED, payload: [].into() }
     }
 
     /// A tick with this time, in milliseconds since 1970. The log ends at `end`.
-    pub(crate) fn tick(time: u64, end: Instance) -> Self {
+    #[doc(hidden)]
+    pub fn tick(time: u64, end: Instance) -> Self {
         Command::own(CLOCK, end, &time.to_le_bytes())
     }
 
     /// Adds the time of the timers to a tick; `None` if no timer is left.
-    pub(crate) fn stamped(self, time: Option<u64>) -> Self {
+    #[doc(hidden)]
+    pub fn stamped(self, time: Option<u64>) -> Self {
         let sequence = STAMPED | time.unwrap_or(0);
         Command { id: RequestId { sequence, ..self.id }, acknowledged: sequence, ..self }
     }
@@ -257,18 +263,21 @@ impl Command {
     }
 
     /// The Close with this encoded [`Roster`](super::Roster). The log ends at `end`.
-    pub(crate) fn close(roster: &[u8], end: Instance) -> Self {
+    #[doc(hidden)]
+    pub fn close(roster: &[u8], end: Instance) -> Self {
         Command::own(CLOSER, end, roster)
     }
 
     /// A command that is [due](super::StateMachine::due). The log ends at `end`.
-    pub(crate) fn due(payload: &[u8], end: Instance) -> Self {
+    #[doc(hidden)]
+    pub fn due(payload: &[u8], end: Instance) -> Self {
         Command::own(ALARM, end, payload)
     }
 
     /// The command that tells the state machine of the [election](super::StateMachine::elected) under this ballot. The
     /// log ends at `end`.
-    pub(crate) fn elected(payload: &[u8], ballot: Ballot, end: Instance) -> Self {
+    #[doc(hidden)]
+    pub fn elected(payload: &[u8], ballot: Ballot, end: Instance) -> Self {
         let sequence = 1 << 48 | u64::from(ballot.round) << 16 | u64::from(ballot.leader.0);
         let command = Command::own(ALARM, end, payload);
         Command { id: RequestId { sequence, ..command.id }, acknowledged: sequence, ..command }
@@ -280,7 +289,8 @@ impl Command {
     }
 
     #[inline]
-    pub(crate) fn view(&self) -> CommandRef<'_> {
+    #[doc(hidden)]
+    pub fn view(&self) -> CommandRef<'_> {
         CommandRef { id: self.id, acknowledged: self.acknowledged, payload: &self.payload }
     }
 }
@@ -310,7 +320,7 @@ impl CommandRef<'_> {
         self.id.is_read() && matches!(self.acknowledged, LOCAL | RELAYED)
     }
 
-    pub(crate) fn is_relayed_read(&self) -> bool {
+    pub fn is_relayed_read(&self) -> bool {
         self.id.is_read() && self.acknowledged == RELAYED
     }
 
@@ -395,21 +405,25 @@ impl Decree {
     }
 
     #[inline]
-    pub(crate) fn size_of(decree: DecreeRef<'_>) -> usize {
+    #[doc(hidden)]
+    pub fn size_of(decree: DecreeRef<'_>) -> usize {
         DECREE + decree.map_or(0, |command| command.payload.len())
     }
 
     #[inline]
-    pub(crate) fn view(&self) -> DecreeRef<'_> {
+    #[doc(hidden)]
+    pub fn view(&self) -> DecreeRef<'_> {
         self.command().map(Command::view)
     }
 
     /// The decree as users see it. What does not reach their state machine is a no-op.
-    pub(crate) fn shown(decree: DecreeRef<'_>) -> Self {
+    #[doc(hidden)]
+    pub fn shown(decree: DecreeRef<'_>) -> Self {
         Decree::copy_of(decree.filter(CommandRef::is_for_machine))
     }
 
-    pub(crate) fn copy_of(decree: DecreeRef<'_>) -> Self {
+    #[doc(hidden)]
+    pub fn copy_of(decree: DecreeRef<'_>) -> Self {
         decree.map_or(Decree::Noop, |command| Decree::Command(command.to_command()))
     }
 }
@@ -551,9 +565,9 @@ pub(super) fn batches<'a>(
     continues: fn(Instance, Instance) -> bool,
 ) -> Vec<Batch> {
     let mut batches = BatchesBuilder::new(bytes, continues, BlockBuilder::default());
-    decrees
-        .into_iter()
-        .for_each(|(instance, ballot, decree)| batches.push(instance, ballot, decree));
+    for (instance, ballot, decree) in decrees {
+        batches.push(instance, ballot, decree);
+    }
     batches.finish()
 }
 
@@ -606,7 +620,8 @@ pub struct StoreFull {
 
 impl StoreFull {
     /// The command would write outside the prefix of its client's key, where the client has no room at all.
-    pub(crate) const FORBIDDEN: Self = StoreFull { bytes: 0, limit: 0, is_quota: true };
+    #[doc(hidden)]
+    pub const FORBIDDEN: Self = StoreFull { bytes: 0, limit: 0, is_quota: true };
 }
 
 impl fmt::Display for StoreFull {
@@ -643,7 +658,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// A message of the protocol. The table in [`crate::paxos`] shows what the papers call each
+/// A message of the protocol. The table in [`crate`] shows what the papers call each
 /// message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Message {
@@ -745,9 +760,9 @@ pub enum Message {
     Trimmed { until: Instance },
     /// Leader to leader: a snapshot that replaces decrees that the sender has deleted. The runtime
     /// does not send the snapshot in a datagram: the receiver fetches it in pieces.
-    Snapshot(#[serde(with = "crate::paxos::encoding::never")] Arc<Snapshot>),
+    Snapshot(#[serde(with = "crate::encoding::never")] Arc<Snapshot>),
     /// A message between the members of this epoch. Messages of epoch 0 have no such envelope.
-    In(u32, #[serde(deserialize_with = "crate::paxos::encoding::inner")] Box<Message>),
+    In(u32, #[serde(deserialize_with = "crate::encoding::inner")] Box<Message>),
     /// Leader to member: the sender has applied the Close with which this epoch begins.
     Begin(Epoch),
     /// Member to leader: asks for `Begin`.
@@ -850,7 +865,7 @@ fn write_votes(f: &mut fmt::Formatter<'_>, votes: &[Vote]) -> fmt::Result {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::rules::PAXOS;
+    use crate::rules::PAXOS;
     use proptest::prelude::*;
 
     fn ballot(round: u32, leader: u16) -> Ballot {

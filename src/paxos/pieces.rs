@@ -116,7 +116,7 @@ struct Partial {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-struct Part(#[serde(with = "crate::paxos::encoding::bytes")] Arc<[u8]>);
+struct Part(#[serde(with = "crate::encoding::bytes")] Arc<[u8]>);
 
 impl Pieces {
     pub fn is_empty(&self) -> bool {
@@ -138,7 +138,9 @@ impl Pieces {
                 return Joined::Incomplete;
             }
             let mut whole = Vec::with_capacity(piece.whole);
-            parts.values().for_each(|Part(bytes)| whole.extend_from_slice(bytes));
+            for Part(bytes) in parts.values() {
+                whole.extend_from_slice(bytes);
+            }
             whole.truncate(piece.offset);
             whole.extend_from_slice(piece.bytes);
             return Joined::Whole(whole);
@@ -177,7 +179,9 @@ impl Pieces {
 /// A log without pieces adds nothing to a hash. Stored recordings contain such hashes.
 impl Hash for Pieces {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.0.iter().for_each(|partial| partial.hash(hasher));
+        for partial in self.0.iter() {
+            partial.hash(hasher);
+        }
     }
 }
 
@@ -186,7 +190,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::paxos::rules::PAXOS;
+    use crate::rules::PAXOS;
 
     fn command(size: usize) -> Vec<u8> {
         (0..size).map(|at| (at % 251) as u8).collect()

@@ -72,7 +72,9 @@ impl AcceptorSet {
 impl FromIterator<AcceptorId> for AcceptorSet {
     fn from_iter<I: IntoIterator<Item = AcceptorId>>(acceptors: I) -> Self {
         let mut set = Self::default();
-        acceptors.into_iter().for_each(|a| set.insert(a));
+        for acceptor in acceptors {
+            set.insert(acceptor);
+        }
         set
     }
 }
@@ -351,7 +353,7 @@ impl Members {
     /// The address of the leader that owns this ballot. `None` if the round is 0, or if there is no
     /// such leader.
     pub fn owner(&self, ballot: Ballot) -> Option<Id> {
-        self.leader(ballot.leader).filter(|_| ballot.round > 0)
+        if ballot.round > 0 { self.leader(ballot.leader) } else { None }
     }
 
     pub fn owns(&self, id: Id, ballot: Ballot) -> bool {

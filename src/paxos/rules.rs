@@ -369,6 +369,12 @@ pub trait Rulebook: Clone + Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Paxos;
 
+impl Rulebook for std::sync::Arc<Rules> {
+    fn rules(&self) -> &Rules {
+        self
+    }
+}
+
 impl Rulebook for Paxos {
     const IS_SOUND: bool = true;
 

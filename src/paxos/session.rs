@@ -18,6 +18,7 @@ mod large;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use synod_base::queue_map::QueueMap;
 use thiserror::Error;
 
 use self::large::Large;
@@ -28,7 +29,6 @@ use super::limits::{MAX_COMMAND, MAX_JOINED};
 use super::message::{ClientId, Command, Instance, LeaderId, Message, Refusal, RequestId};
 use super::pieces::Piece;
 use super::rules::{PAXOS, Rules};
-use crate::queue_map::QueueMap;
 
 /// What a client knows about the outcome of its request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -275,7 +275,7 @@ impl Session {
     }
 
     /// The session asks only the leaders with places below this number.
-    pub(crate) fn leaders(&self) -> usize {
+    pub fn leaders(&self) -> usize {
         self.route.leaders.into()
     }
 
@@ -321,7 +321,8 @@ impl Session {
         if payload.len() > MAX_COMMAND {
             return self.propose_large(payload, None, asking);
         }
-        let (idle, handle) = (self.is_idle(), self.enqueue(Some(payload)));
+        let idle = self.is_idle();
+        let handle = self.enqueue(Some(payload));
         self.go_on(idle, asking);
         handle
     }
@@ -354,7 +355,8 @@ impl Session {
     ) -> Handle {
         let Command { id, acknowledged, payload } =
             read(RequestId::of_read(self.number, self.apart));
-        let (idle, handle) = (self.is_idle(), self.number_apart());
+        let idle = self.is_idle();
+        let handle = self.number_apart();
         self.send_new(id, handle, acknowledged, payload, asking);
         self.go_on(idle, asking);
         handle
@@ -367,7 +369,8 @@ impl Session {
     /// Another session must resume the request, because later requests of this session would
     /// acknowledge the resumed request.
     pub fn name(&mut self, asking: &mut Asking) -> Handle {
-        let (idle, handle) = (self.is_idle(), self.enqueue(None));
+        let idle = self.is_idle();
+        let handle = self.enqueue(None);
         self.go_on(idle, asking);
         handle
     }
@@ -395,7 +398,8 @@ impl Session {
         if payload.len() > MAX_COMMAND {
             return self.propose_large(payload, Some(id), asking);
         }
-        let (idle, handle) = (self.is_idle(), self.send_again(id, payload, asking));
+        let idle = self.is_idle();
+        let handle = self.send_again(id, payload, asking);
         self.go_on(idle, asking);
         handle
     }
@@ -442,8 +446,9 @@ impl Session {
             self.client()
         } else {
             let unread = sent.and_then(|id| self.sent.get(&id)?.unread);
-            sent.into_iter()
-                .for_each(|id| self.settle(id, (asking.rules.given_up)(unread), asking));
+            if let Some(id) = sent {
+                self.settle(id, (asking.rules.given_up)(unread), asking);
+            }
             sent.map(|id| id.client)
         };
         // Leaders take the sequence numbers of the first two windows under any lease.
@@ -505,8 +510,12 @@ impl Session {
         if open_again {
             self.open(asking);
         }
-        again.into_iter().for_each(|id| self.send(id, asking));
-        self.sent.values_mut().for_each(|sent| sent.overdue = true);
+        for id in again {
+            self.send(id, asking);
+        }
+        for sent in self.sent.values_mut() {
+            sent.overdue = true;
+        }
         if let Lease::Opening { overdue, .. } = &mut self.lease {
             *overdue = true;
         }
@@ -515,7 +524,7 @@ impl Session {
 
     /// Checks that all handles differ, and that the client asks for a lease exactly when it needs
     /// one.
-    pub(crate) fn invariants(&self) -> Invariants {
+    pub fn invariants(&self) -> Invariants {
         let waits = !self.waiting.is_empty();
         holds(
             waits || !matches!(self.lease, Lease::Opening { .. }),
@@ -542,7 +551,7 @@ impl Session {
     }
 
     /// Checks that the session uses no sequence number again, and accepts no lease that has ended.
-    pub(crate) fn follows(&self, before: &Session) -> Invariants {
+    pub fn follows(&self, before: &Session) -> Invariants {
         holds(self.next >= before.next, "numbers of requests are given again")?;
         holds(self.floor >= before.floor, "a lease that has ended is taken again")
     }
@@ -560,7 +569,8 @@ impl Session {
     }
 
     fn refuse_too_large(&mut self, asking: &mut Asking) -> Handle {
-        let (handle, outcome) = (self.number_apart(), Outcome::Rejected(Rejected::TooLarge));
+        let handle = self.number_apart();
+        let outcome = Outcome::Rejected(Rejected::TooLarge);
         asking.settled.push(Settled { handle, id: None, outcome });
         handle
     }
@@ -765,7 +775,8 @@ impl Route {
 
     /// All requests are answered, so no leader counts as silent any more.
     fn rest(&mut self) {
-        (self.redirected, self.silent) = (false, None);
+        self.redirected = false;
+        self.silent = None;
     }
 
     fn stay_with(&mut self, leader: LeaderId) {

@@ -151,9 +151,10 @@ impl<T: Copy> Spans<T> {
         }
         self.len += span.2.len();
         self.size += span.2.size();
-        match index == self.spans.len() {
-            true => self.spans.push_back(span),
-            false => self.spans.insert(index, span),
+        if index == self.spans.len() {
+            self.spans.push_back(span)
+        } else {
+            self.spans.insert(index, span)
         }
         index + 1
     }
@@ -169,7 +170,9 @@ impl<T: Copy> Spans<T> {
     /// Removes the entries of these instances, and returns the index at which they were.
     fn cut(&mut self, instances: Range<Instance>) -> usize {
         let indexes = self.indexes(instances.clone());
-        let (mut index, mut before, mut after) = (indexes.start, None, None);
+        let mut index = indexes.start;
+        let mut before = None;
+        let mut after = None;
         if indexes.is_empty() {
             return index;
         }
@@ -207,7 +210,8 @@ impl<T: Copy> Spans<T> {
     /// Copies the first decrees within these instances into one block. The block ends once it has
     /// `bytes` bytes, but it has at least one decree if there is any.
     pub fn page(&self, within: Range<Instance>, bytes: usize) -> Block {
-        let (mut parts, mut size) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut size = 0;
         for (.., decrees) in self.spans(within) {
             if size >= bytes.max(1) {
                 break;
@@ -237,7 +241,9 @@ impl<T: Copy + Hash> Hash for Spans<T> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.len.hash(hasher);
         for (first, tag, block) in &self.spans {
-            first.number(block.iter()).for_each(|entry| (entry, tag).hash(hasher));
+            for entry in first.number(block.iter()) {
+                (entry, tag).hash(hasher);
+            }
         }
     }
 }
@@ -259,7 +265,7 @@ mod tests {
     use rustc_hash::FxBuildHasher;
 
     use super::*;
-    use crate::paxos::block::tests::decrees;
+    use crate::block::tests::decrees;
 
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]

@@ -2,12 +2,13 @@
 
 use std::io;
 
+use synod_base::codec;
+use synod_base::codec::checksum::crc;
+use synod_paxos::limits::MAX_DATAGRAM;
+
 use super::journal::identity::EPOCH;
-use crate::codec;
-use crate::codec::checksum::crc;
 use crate::env::folder::Folder;
 use crate::membership::Membership;
-use crate::paxos::limits::MAX_DATAGRAM;
 
 /// Writes the file `epoch`: a CRC-32, then the epoch and `is_released`, encoded by the codec.
 pub fn save(membership: &Membership, folder: &mut dyn Folder) -> io::Result<()> {

@@ -7,9 +7,8 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-
-use crate::paxos::learner::Learner;
-use crate::paxos::{ClientId, CommandRef, Decree, DecreeRef, Instance, Invariants, holds};
+use synod_paxos::learner::Learner;
+use synod_paxos::{ClientId, CommandRef, Decree, DecreeRef, Instance, Invariants, holds};
 
 /// The first 128 bits of the BLAKE3 hash of a history.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -183,13 +182,16 @@ impl Chain {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::{ClientId, Command, RequestId};
+
     use super::*;
-    use crate::paxos::{ClientId, Command, RequestId};
 
     /// A learner that knows these decrees, starting at the first instance.
     fn knows(history: &[Decree]) -> Learner {
         let mut learner = Learner::default();
-        (0..).zip(history).for_each(|(at, decree)| learner.learn_one(Instance(at), decree.clone()));
+        (0..).zip(history).for_each(|(at, decree)| {
+            learner.learn(Instance(at), &[decree.clone()].into_iter().collect())
+        });
         learner
     }
 
@@ -241,7 +243,8 @@ mod tests {
         let mut later = chain.end();
         assert_eq!(later.marks.len(), 1);
         let mut trimmed = Learner::after(Instance(2222));
-        (2222..5000).for_each(|at| trimmed.learn_one(Instance(at), decree(at)));
+        (2222..5000)
+            .for_each(|at| trimmed.learn(Instance(at), &[decree(at)].into_iter().collect()));
         follow(&mut later, &trimmed);
         follow(&mut chain, &whole);
         assert_eq!(later.invariants(Instance(5000)), Ok(()));

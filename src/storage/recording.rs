@@ -16,14 +16,14 @@ use std::time::Duration;
 use rustc_hash::FxHasher;
 use serde::{Deserialize, Serialize};
 use stateright::actor::{Command, Id};
+use synod_base::codec::{self, DecodeError};
+use synod_paxos::epoch::actor_id::number_of;
+use synod_paxos::{CommandRef, Message, Record, Storage, Timer};
 
-use crate::codec::{self, DecodeError};
 use crate::env::Environment;
 use crate::env::buggify::{Limit, Site};
 use crate::env::folder::Medium;
 use crate::membership::party::Party;
-use crate::paxos::epoch::actor_id::number_of;
-use crate::paxos::{CommandRef, Message, Record, Storage, Timer};
 use crate::wire::me::Me;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ pub enum RecordedInput {
     Interrupted(Interruption),
 }
 
-/// How often the [budget](crate::paxos::budget) of a step had allowed a command, and a read, before it was spent.
+/// How often the [budget](synod_paxos::budget) of a step had allowed a command, and a read, before it was spent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interruption {
     pub applies: u32,

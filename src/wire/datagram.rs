@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use synod_paxos::limits::MAX_DATAGRAM;
+
 use super::keys::{Access, Quota};
 use super::sender;
 use crate::membership::party::Party;
-use crate::paxos::limits::MAX_DATAGRAM;
 
 /// The maximum size of all datagrams in a turn, in bytes. If the datagrams of a turn have at most this many bytes, the
 /// records of the turn fit into one segment of the journal.

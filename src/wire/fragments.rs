@@ -21,12 +21,13 @@ use std::net::SocketAddr;
 use std::slice::Chunks;
 use std::time::{Duration, Instant};
 
+use synod_paxos::limits::MAX_DATAGRAM;
+use synod_paxos::{Invariants, holds};
+
 use super::authenticator::OVERHEAD;
 use super::{HEADER, Kind, Opened, WIDE_DATAGRAMS, WireError, is_fragment, write_checksum};
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::SLOWEST;
-use crate::paxos::limits::MAX_DATAGRAM;
-use crate::paxos::{Invariants, holds};
 
 /// The number of bytes in a fragment before the bytes of the original frame.
 pub(super) const PREFIX: usize = HEADER + 10;
@@ -99,7 +100,7 @@ fn name_of(frame: &[u8], piece_size: usize) -> [u8; 8] {
 }
 
 /// All fragments of a frame.
-#[cfg(test)]
+#[cfg_attr(test, allow(dead_code, reason = "`tests/library` uses it"))]
 pub fn cut(frame: &[u8], path: usize) -> Result<Vec<Vec<u8>>, WireError> {
     let mut cut = Cut::new(frame, path)?;
     let mut fragments = vec![Vec::new(); cut.left()];
@@ -282,10 +283,10 @@ mod tests {
     use std::assert_matches;
 
     use proptest::prelude::*;
+    use synod_paxos::{LeaderId, Message, RequestId};
 
     use super::*;
     use crate::membership::party::Party;
-    use crate::paxos::{LeaderId, Message, RequestId};
     use crate::wire::{Header, encode_one, open, seal};
 
     const HEADERS: Header =
@@ -297,7 +298,7 @@ mod tests {
 
     fn frame(length: usize) -> Vec<u8> {
         let payload = vec![0xa5; length.saturating_sub(HEADER + 64)];
-        let command = crate::paxos::Command {
+        let command = synod_paxos::Command {
             id: RequestId::default(),
             acknowledged: 0,
             payload: payload.into(),

@@ -1,12 +1,12 @@
 //! Gossip messages spread the members of an epoch.
 
 use serde::{Deserialize, Serialize};
+use synod_base::codec::{self, DecodeError, EncodeError};
+use synod_paxos::{DiskId, Epoch, Instance, LeaderId};
 
 use super::trial::Trial;
 use super::{BODY, Framed, Kind};
-use crate::codec::{self, DecodeError, EncodeError};
 use crate::membership::{Membership, Stage};
-use crate::paxos::{DiskId, Epoch, Instance, LeaderId};
 
 /// What a role or an operator's tool says about itself, and about the cluster's members.
 ///

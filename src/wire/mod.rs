@@ -46,17 +46,17 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use synod_base::codec::checksum::crc;
+use synod_base::codec::{self, DecodeError, EncodeError};
+use synod_paxos::Message;
+use synod_paxos::limits::MAX_DATAGRAM;
 use thiserror::Error;
 
 use self::authenticator::OVERHEAD;
 use self::datagram::Datagram;
-use crate::codec::checksum::crc;
-use crate::codec::{self, DecodeError, EncodeError};
 use crate::membership::identity::{ClusterDigest, DIGEST};
 use crate::membership::party::{PARTY, Party};
 use crate::membership::{NEWEST_VERSION, OLDEST_VERSION};
-use crate::paxos::Message;
-use crate::paxos::limits::MAX_DATAGRAM;
 
 /// A type of message that is sent in frames.
 pub trait Framed: Serialize + DeserializeOwned {
@@ -481,17 +481,17 @@ pub fn encode_one<T: Framed>(header: Header, message: &T) -> Result<Vec<u8>, Wir
 mod tests {
     use std::assert_matches;
 
-    use super::*;
-    use crate::codec::tests::taken_by_bincode;
-    use crate::paxos::limits::{MAX_COMMAND, MAX_REPLY, MAX_STRIDE, PAGE};
-    use crate::paxos::pieces::Piece;
-    use crate::paxos::{
+    use proptest::prelude::*;
+    use synod_paxos::limits::{MAX_COMMAND, MAX_REPLY, MAX_STRIDE, PAGE};
+    use synod_paxos::pieces::Piece;
+    use synod_paxos::{
         AcceptorId, Answer, Ballot, ClientId, Command, Decree, Done, Instance, LeaderId, RequestId,
         Vote,
     };
+
+    use super::*;
+    use crate::fixtures::samples::message_of_seed;
     use crate::status::StatusRequest;
-    use crate::tests::fuzz::samples::message_of_seed;
-    use proptest::prelude::*;
 
     fn messages() -> impl Strategy<Value = Message> {
         any::<u64>().no_shrink().prop_map(message_of_seed)
@@ -548,7 +548,9 @@ mod tests {
             prop_assert_eq!(&codec::to_vec(&message, BODY).unwrap(), &bytes);
             let at = at.index(bytes.len().min(60));
             bytes[at] = byte;
-            let theirs = taken_by_bincode::<Message>(&bytes);
+            // Without a limit, bincode allocates as much as a length says.
+            let limited = standard.with_limit::<{ 1 << 24 }>();
+            let theirs = bincode::serde::decode_from_slice::<Message, _>(&bytes, limited).ok();
             let mut rest = &*bytes;
             let ours = codec::take::<Message>(&mut rest).ok();
             prop_assert_eq!(ours.map(|ours| (ours, bytes.len() - rest.len())), theirs);

@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
+use synod_paxos::{Ballot, Batch, Instance};
 
 use super::{Framed, Kind};
-use crate::paxos::{Ballot, Batch, Instance};
 
 /// A [`Batch`] without its decrees.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -1,8 +1,8 @@
-//! Encodes and decodes requests and replies [field by field](crate::codec::fields). The bytes are those of the codec.
+//! Encodes and decodes requests and replies [field by field](synod_base::codec::fields). The bytes are those of the codec.
 
-use crate::codec::fields::{Reader, Writer};
-use crate::paxos::limits::{MAX_COMMAND, MAX_REPLY};
-use crate::paxos::{Answer, ClientId, Command, CommandRef, Done, Instance, Message, RequestId};
+use synod_base::codec::fields::{Reader, Writer};
+use synod_paxos::limits::{MAX_COMMAND, MAX_REPLY};
+use synod_paxos::{Answer, ClientId, Command, CommandRef, Done, Instance, Message, RequestId};
 
 /// The indexes of [`Message::Request`], [`Message::Reply`] and [`Answer::Reply`] in their enums.
 const REQUEST: u8 = 0;
@@ -66,10 +66,18 @@ pub(crate) fn commands(body: &[u8]) -> Option<Vec<CommandRef<'_>>> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use synod_base::codec;
 
     use super::*;
-    use crate::codec;
-    use crate::codec::tests::numbers;
+
+    /// Numbers of all sizes, and those on both sides of a change in the size of their encoding.
+    fn numbers() -> impl Strategy<Value = u128> {
+        let edges = prop::sample::select(vec![251u128, 1 << 16, 1 << 32, 1 << 64]);
+        prop_oneof![
+            (any::<u128>(), 0..128u32).prop_map(|(number, shift)| number >> shift),
+            (edges, 0..2u128).prop_map(|(edge, below)| edge - below),
+        ]
+    }
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 4_000, failure_persistence: None, ..Default::default() })]

@@ -5,8 +5,7 @@
 //! to a probe would prove less: a firewall lets answers through where it drops everything else.
 
 use serde::{Deserialize, Serialize};
-
-use crate::paxos::AcceptorId;
+use synod_paxos::AcceptorId;
 
 /// The part of a [`GossipMessage`](super::gossip::GossipMessage) that belongs to a trial.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,8 +49,9 @@ impl Room {
 
 #[cfg(test)]
 mod tests {
+    use synod_base::codec;
+
     use super::*;
-    use crate::codec;
     use crate::wire::gossip::GossipMessage;
     use crate::wire::keys::Access;
     use crate::wire::{Header, encode_one, open};

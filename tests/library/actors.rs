@@ -18,8 +18,8 @@ use stateright::actor::{
 };
 use stateright::util::HashableHashMap;
 
-use crate::check::ActorCheck;
-use crate::check::actors::{End, Error, History, Part, Report, Verdict};
+use synod::check::ActorCheck;
+use synod::check::actors::{End, Error, History, Part, Report, Verdict};
 
 const STATES: u8 = 4;
 /// The inputs of a toy: a start without and with storage, three messages, two timers and two choices.
@@ -232,6 +232,7 @@ fn toy_model(
 }
 
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn states_and_verdicts_are_those_of_the_model_on_each_network() {
     let verdicts = std::cell::RefCell::new(BTreeSet::new());
     let options = (toys(true), (0..3usize, any::<bool>(), 0..6usize, any::<bool>()));
@@ -434,6 +435,7 @@ fn states_that_never_end_reach_the_memory_limit() {
 }
 
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn more_messages_than_memory_reach_the_memory_limit() {
     let floods =
         Odd(|_, number, out| (1..=1000).for_each(|it| out.send(0.into(), number * 1000 + it)));

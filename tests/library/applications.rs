@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::common::{Cluster, Temporary, three_members};
-use super::machines::Sizes;
 use super::members::run;
 use crate::env::Environment;
+use crate::fixtures::common::{Cluster, Temporary, three_members};
+use crate::fixtures::machines::Sizes;
 use crate::member::Installation;
 use crate::model::lab::processes::free_ports;
 use crate::storage::disk_machine::OnDisk;
@@ -366,6 +366,7 @@ impl StateMachine for Bulky {
 
 /// Other refusals are final after three seconds, so this test needs more. It only waits in that time.
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn a_promotion_waits_for_a_learner_that_is_behind() {
     let mut config = three_members("slow-learner");
     config.limits.snapshot = 100;

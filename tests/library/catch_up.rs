@@ -4,16 +4,17 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::common::{environment, identity_of};
-use super::host::{follower_with, setup};
+use synod_paxos::{
+    Answer, Ballot, Command, Decree, Done, Instance, LeaderId, Limits, Message, RequestId, Timing,
+};
+
+use super::hosts::{follower_with, setup};
 use super::peers::Peers;
+use crate::fixtures::common::{environment, identity_of};
 use crate::host::prepared::Prepared;
 use crate::host::readers::{Desk, Readers, Wanted};
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::environment::VirtualClock;
-use crate::paxos::{
-    Answer, Ballot, Command, Decree, Done, Instance, LeaderId, Limits, Message, RequestId, Timing,
-};
 use crate::storage::journal::MemoryJournal;
 use crate::wire::me::Me;
 

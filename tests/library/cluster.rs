@@ -7,19 +7,20 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::common::{Cluster as Members, Temporary};
+use synod_machine::kv::{KvCommand, KvReply, KvStore};
+use synod_paxos::{
+    Answer, Ballot, Batch, ClientId, Command, Decree, Done, Instance, LeaderId, Message, Outcome,
+    Quorums, RequestId, Vote,
+};
+
 use crate::client::Client;
 use crate::client::backup::{Backup, BackupError};
 use crate::client::status_client::StatusClient;
 use crate::demo::{Cluster, Config, DemoMember, DemoReport, Runtime, run};
-use crate::machine::kv::{KvCommand, KvReply, KvStore};
+use crate::fixtures::common::{Cluster as Members, Temporary};
 use crate::member::Member;
 use crate::membership::identity::ClusterIdentity;
 use crate::membership::party::Party;
-use crate::paxos::{
-    Answer, Ballot, Batch, ClientId, Command, Decree, Done, Instance, LeaderId, Message, Outcome,
-    Quorums, RequestId, Vote,
-};
 use crate::wire::me::Me;
 use crate::wire::{Header, encode_one};
 

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::check::{Check, CheckReport, CheckVerdict};
-use crate::paxos::{Answer, RestoreError, StateMachine};
+use synod_paxos::{Answer, RestoreError, StateMachine};
+
+use synod::check::{Check, CheckReport, CheckVerdict};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {

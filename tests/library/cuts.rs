@@ -3,12 +3,13 @@
 use std::assert_matches;
 use std::time::Duration;
 
+use synod_paxos::AcceptorId;
+use synod_systems::mutants::mutant;
+
 use super::script::{MILLI, SECOND, Script, members, scenario};
-use crate::model::paxos::mutants::mutant;
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::reckless::NOTICE_TIME;
 use crate::model::simulation::cluster::environment::Time;
-use crate::paxos::AcceptorId;
 use crate::status::Report;
 
 const WITHIN: Duration = Duration::from_secs(2);
@@ -67,6 +68,7 @@ impl Case {
 }
 
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn the_others_serve_whoever_is_cut_off() {
     for (size, is_busy) in [(3, true), (3, false), (5, true), (5, false)] {
         for member in 0..size {

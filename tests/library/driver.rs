@@ -8,21 +8,22 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::common::environment;
+use synod_paxos::limits::MAX_COMMAND;
+use synod_paxos::{
+    Answer, ClientId, Command, Done, Instance, LeaderId, Message, Outcome, Refusal, Rejected,
+    RequestId, Session, Settled, Unknown,
+};
+
 use crate::client::Client;
 use crate::client::driver::{ClientError, Driver, SessionKey};
 use crate::client::net::{Link, Net};
 use crate::config::ClusterConfig;
 use crate::env::Clock;
+use crate::fixtures::common::environment;
 use crate::membership::identity::ClusterId;
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::net::pump::Received;
-use crate::paxos::limits::MAX_COMMAND;
-use crate::paxos::{
-    Answer, ClientId, Command, Done, Instance, LeaderId, Message, Outcome, Refusal, Rejected,
-    RequestId, Session, Settled, Unknown,
-};
 use crate::status::Report;
 use crate::wire::me::Me;
 use crate::wire::notice::Notice;

@@ -1,9 +1,11 @@
 //! Tests that elections end, even with a long log, a slow network or slow disks.
 //!
-//! The command `SYNOD_GRID=1 cargo test --release --lib elections -- --nocapture grid` tests up to 20,000 instances,
+//! The command `SYNOD_GRID=1 cargo test --release --test library elections -- --nocapture grid` tests up to 20,000 instances,
 //! and prints a table of the results.
 
 use std::time::Duration;
+
+use synod_paxos::{Limits, Timing};
 
 use super::script::{MILLI, SECOND, Script, scenario};
 use crate::host::disk_latency::ELECTION_SYNCS;
@@ -11,7 +13,6 @@ use crate::model::simulation::Options;
 use crate::model::simulation::cluster::links::Noise;
 use crate::model::simulation::cluster::settings::{Machine, Settings};
 use crate::model::simulation::scenario::Scenario;
-use crate::paxos::{Limits, Timing};
 
 fn millis(millis: f64) -> Duration {
     Duration::from_secs_f64(millis / 1000.0)
@@ -110,6 +111,7 @@ impl std::fmt::Display for Cell {
 }
 
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn grid() {
     let whole = std::env::var("SYNOD_GRID").is_ok();
     let histories: &[u64] = if whole { &[0, 1_000, 20_000] } else { &[0, 5_000] };
@@ -149,6 +151,7 @@ fn grid() {
 
 /// Two leaders cannot reach each other, but both reach all acceptors. The test tries several loads.
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn leaders_that_are_cut_off_from_one_another_do_not_take_turns() {
     for leaders in [2, 3] {
         for interval in [2 * MILLI, 300 * MILLI, 60 * SECOND] {
@@ -174,6 +177,7 @@ fn leaders_that_are_cut_off_from_one_another_do_not_take_turns() {
 }
 
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn slow_disks_depose_no_primary() {
     for sync in [100.0, 500.0] {
         for slow in [&[2][..], &[2, 3], &[2, 3, 4], &[0, 1, 2, 3, 4]] {
@@ -211,6 +215,7 @@ fn a_fast_disk_that_is_gone_does_not_set_the_pace() {
 /// arrive whole, so the time depends on luck, and a single run would pass or fail by its seed alone. So the limit is
 /// one for the median of seven runs, and none may take twice as long.
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn a_leader_becomes_primary_though_pages_are_lost() {
     for one_way in [0.25, 50.0] {
         let limit = transfer(20_000, millis(one_way)) * 10 + 5 * SECOND;

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use synod_machine::kv::KvCommand;
+use synod_paxos::Limits;
+
 use super::script::{MILLI, SECOND, Script, members, scenario};
 use crate::client::net::Inbox;
-use crate::machine::kv::KvCommand;
 use crate::membership::party::RoleKind;
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::administrator::Plan;
@@ -15,7 +17,6 @@ use crate::model::simulation::cluster::settings::{Settings, Uplink};
 use crate::model::simulation::failure::Failure;
 use crate::model::simulation::mutants::ShellFault;
 use crate::net::quic::FIRST_VERSION;
-use crate::paxos::Limits;
 use crate::status::{Report, StatusRequest};
 use crate::wire::encode_one;
 

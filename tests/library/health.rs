@@ -1,4 +1,4 @@
-//! Tests that whole members report what keeps them from progress, and nothing else. `.ci/alerts` follows each such
+//! Tests that whole members report what keeps them from progress, and nothing else. `.ci/scenarios BUILD alerts` follows each such
 //! finding to the log, to `synod status` and to its alert.
 
 use std::sync::Arc;
@@ -6,14 +6,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use super::common::first_request;
-use super::machines::salted;
+use synod_machine::kv::KvCommand;
+use synod_paxos::{Command, Message};
+
 use super::script::{MILLI, NO_SNAPSHOTS, SECOND, Script, members, three_with};
 use crate::env::buggify::{Buggify, Site};
+use crate::fixtures::common::first_request;
+use crate::fixtures::machines::salted;
 use crate::host::readers::{Failure, Wanted};
-use crate::machine::kv::KvCommand;
 use crate::model::simulation::cluster::machines::Program;
-use crate::paxos::{Command, Message};
 use crate::status::{Report, RoleFinding};
 use crate::storage::snapshots::Transfer;
 use crate::*;

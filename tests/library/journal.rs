@@ -7,18 +7,19 @@ use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
-use super::common::{Temporary, identity, new_journal, open, vote};
+use proptest::prelude::*;
+use synod_paxos::limits::{MAX_COMMAND, MAX_DATAGRAM};
+use synod_paxos::{Ballot, Decree, Instance, LeaderId, Record, Standing, Vote};
+
 use crate::compat::HostError;
 use crate::env::folder::{Directory, Folder};
+use crate::fixtures::common::{Temporary, identity, new_journal, open, vote};
 use crate::model::simulation::cluster::disk::{Disk, SECTOR};
-use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM};
-use crate::paxos::{Ballot, Decree, Instance, LeaderId, Record, Standing, Vote};
 use crate::storage::journal::Journal;
 use crate::storage::journal::disk::{DiskJournal, JournalError, create, inspect};
 use crate::storage::journal::identity::{JournalId, Label};
 use crate::storage::journal::segment::{SEGMENT, SMALLEST_SEGMENT};
 use crate::wire::datagram::BATCH_BYTES;
-use proptest::prelude::*;
 
 /// Creates a journal with these batches, in segments of the minimum size.
 fn journal_with(batches: &[Vec<Record>]) -> (Disk, DiskJournal) {

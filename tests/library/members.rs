@@ -10,8 +10,10 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::common::{Cluster, Temporary, alone, three_members};
-use super::machines::{Bank, Diary, Touchy, WELL};
+use synod_machine::Ledger;
+use synod_machine::kv::{KvCommand, KvStore};
+use synod_paxos::{Answer, AnyStateMachine, Outcome, Rejected, RequestId, State, Unknown};
+
 use crate::client::change::Change;
 use crate::client::driver::ClientError;
 use crate::client::health::judge;
@@ -19,13 +21,12 @@ use crate::client::status_client::StatusClient;
 use crate::client::{Client, MOST_BYTES, MOST_REQUESTS, Pending, SharedClient};
 use crate::compat::HostError;
 use crate::env::SystemRandom;
-use crate::machine::Ledger;
-use crate::machine::kv::{KvCommand, KvStore};
+use crate::fixtures::common::{Cluster, Temporary, alone, three_members};
+use crate::fixtures::machines::{Bank, Diary, Touchy, WELL};
 use crate::member::{Conditions, Member};
 use crate::membership::party::Party;
 use crate::net::lossy::Losses;
 use crate::net::pump::End;
-use crate::paxos::{Answer, AnyStateMachine, Outcome, Rejected, RequestId, State, Unknown};
 
 /// A member saves some data when it stops. Dropping the member waits for this, so the member can start again at once.
 #[test]

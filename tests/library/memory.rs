@@ -5,11 +5,12 @@ use std::borrow::Cow;
 use std::fs;
 use std::sync::Arc;
 
-use super::common::alone;
-use crate::machine::kv::{KvCommand, KvStore};
-use crate::paxos::limits::REMEMBERED;
-use crate::paxos::*;
 use stateright::actor::{Actor, Id, Out};
+use synod_machine::kv::{KvCommand, KvStore};
+use synod_paxos::limits::REMEMBERED;
+use synod_paxos::*;
+
+use crate::fixtures::common::alone;
 
 /// The memory that each instance takes in the log, in bytes. This test does not trim the log.
 const LOGGED: u64 = 304;
@@ -63,7 +64,7 @@ impl Learning {
 
     /// Lets one client put a large value, and lets this number of other clients read it. Returns what the leader
     /// remembers about its clients.
-    fn serve(&mut self, value: usize, clients: u64) -> &crate::paxos::executor::Sessions {
+    fn serve(&mut self, value: usize, clients: u64) -> &synod_paxos::executor::Sessions {
         let (key, value) = (|| b"big".to_vec(), vec![7; value]);
         self.learn(&KvCommand::Put { key: key(), value });
         (0..clients).for_each(|_| self.learn(&KvCommand::Get { key: key() }));
@@ -154,10 +155,10 @@ fn only_a_machine_that_was_written_for_a_limit_gets_one_unasked() {
     );
 
     fn is_served(machine: impl StateMachine, limit: Option<u64>) -> bool {
-        let mut config = super::common::three_members("huge");
+        let mut config = crate::fixtures::common::three_members("huge");
         config.members.truncate(1);
         limit.into_iter().for_each(|limit| config.set_store_limit(limit));
-        let cluster = super::common::Cluster::start_with(config, machine);
+        let cluster = crate::fixtures::common::Cluster::start_with(config, machine);
         let mut client = crate::Client::new(&cluster.config).unwrap();
         let outcome = client.propose(b"read", std::time::Duration::from_secs(60)).unwrap();
         assert_eq!(matches!(outcome, Outcome::Done(_)), client.store_full().is_none());

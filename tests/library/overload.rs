@@ -3,13 +3,14 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use synod_machine::kv::KvCommand;
+use synod_paxos::{Limits, RestoreError, StateMachine};
+
 use super::script::{MILLI, NO_SNAPSHOTS, SECOND, Script, members, three_with};
 use crate::env::buggify::{Buggify, Site};
-use crate::machine::kv::KvCommand;
 use crate::model::lab::chaos::verdict::{Exchange, Told};
 use crate::model::simulation::clients::client::Pace;
 use crate::model::simulation::cluster::settings::Settings;
-use crate::paxos::{Limits, RestoreError, StateMachine};
 
 /// Lets a new client send this number of puts of 30,000 bytes at once.
 fn send_large_puts(cluster: &mut Script, count: usize) {
@@ -146,6 +147,7 @@ fn asked_and_done(cluster: &mut Script, clients: usize, interval: Duration) -> (
 }
 
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn at_ten_times_its_rate_a_cluster_answers_in_time_and_is_quick_again_afterwards() {
     let capacity = 4 * 20;
     for (clients, interval) in [(1, 3 * MILLI), (25, 75 * MILLI)] {

@@ -9,10 +9,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use stateright::actor::Id;
+use synod_paxos::{
+    AcceptorId, AnyStateMachine, LeaderId, Limits, Message, Node, Saving, Timing, leader,
+};
 
-use super::common::environment;
 use crate::config::ClusterConfig;
 use crate::env::counters::Counters;
+use crate::fixtures::common::environment;
 use crate::host::Host;
 use crate::host::actor::HostedActor;
 use crate::host::prepared::Prepared;
@@ -21,9 +24,6 @@ use crate::membership::party::Party;
 use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::net::pump::Turn;
 use crate::net::udp::{Network, Transport};
-use crate::paxos::{
-    AcceptorId, AnyStateMachine, LeaderId, Limits, Message, Node, Saving, Timing, leader,
-};
 use crate::storage::journal::{Journal, MemoryJournal};
 use crate::wire::datagram::Datagram;
 use crate::wire::me::Me;

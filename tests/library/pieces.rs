@@ -1,12 +1,13 @@
 //! Tests that large commands have even strides in version 8 of the protocol, and never before it.
 
-use super::machines::Sizes;
+use synod_paxos::limits::MAX_COMMAND;
+use synod_paxos::pieces::Piece;
+use synod_paxos::{Answer, ClientId, Command, Message, RequestId};
+
 use super::script::{NO_SNAPSHOTS, SECOND, Script, three_with};
+use crate::fixtures::machines::Sizes;
 use crate::membership::EVEN_STRIDES_VERSION;
 use crate::model::simulation::cluster::settings::Settings;
-use crate::paxos::limits::MAX_COMMAND;
-use crate::paxos::pieces::Piece;
-use crate::paxos::{Answer, ClientId, Command, Message, RequestId};
 
 const WHOLE: usize = 100_000;
 const EVEN_STRIDE: usize = 33_334;

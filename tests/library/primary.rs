@@ -3,13 +3,14 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::common::first_request;
-use super::machines::{Alarm, Diary};
+use synod_paxos::*;
+
 use super::peers::{ACCEPTOR, LEADER, Peers, datagrams};
 use crate::config::ClusterConfig;
 use crate::env::Clock;
+use crate::fixtures::common::first_request;
+use crate::fixtures::machines::{Alarm, Diary};
 use crate::membership::party::Party;
-use crate::paxos::*;
 use crate::status::{Report, StatusRequest};
 use crate::wire::reference::Reference;
 

@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use stateright::actor::{Actor, Out};
-
-use super::common::Temporary;
-use crate::config::ClusterConfig;
-use crate::env::Environment;
-use crate::membership::party::Party;
-use crate::model::simulation::replay::{ReplayError, Replayed, replay};
-use crate::paxos::{
+use synod_paxos::{
     AcceptorId, Ballot, Batch, ClientId, Command, Decree, Instance, LeaderId, Message, Node,
     Record, RequestId, Saving, State, Storage, Timer, Vote,
 };
+
+use crate::config::ClusterConfig;
+use crate::env::Environment;
+use crate::fixtures::common::Temporary;
+use crate::membership::party::Party;
+use crate::model::simulation::replay::{ReplayError, Replayed, replay};
 use crate::storage::recording::{
     INCARNATIONS, MOST, RecordedBlock, RecordedInput, Recorder, RecordingError, RecordingName,
 };

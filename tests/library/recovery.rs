@@ -7,12 +7,11 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use super::common::{Temporary, identity, open, vote};
+use synod_paxos::{Ballot, ClientId, Command, Decree, Instance, LeaderId, Record, RequestId, Vote};
+
 use crate::env::folder::{Directory, Folder};
+use crate::fixtures::common::{Temporary, identity, open, vote};
 use crate::model::simulation::cluster::disk::{Disk, Flakiness};
-use crate::paxos::{
-    Ballot, ClientId, Command, Decree, Instance, LeaderId, Record, RequestId, Vote,
-};
 use crate::storage::journal::Journal;
 use crate::storage::journal::disk::{DiskJournal, JournalError, create, inspect, is_made};
 use crate::storage::journal::identity::{JournalId, Label};
@@ -147,6 +146,7 @@ fn the_journals_end_where_they_are_meant_to() {
 
 /// A power cut cannot make these files shorter, because they have their full size from the start.
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn a_journal_truncated_anywhere_in_its_last_three_records_is_refused() {
     for written in journals("truncated") {
         let (file, begin, _, end) = written.end();

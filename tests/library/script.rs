@@ -7,12 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
+use synod_machine::kv::KvCommand;
+use synod_paxos::limits::MAX_DATAGRAM;
+use synod_paxos::{Answer, AnyStateMachine, Ballot, Limits, StateMachine, acceptor, leader};
 
 use crate::client::net::Link as _;
 use crate::env::Clock;
 use crate::env::folder::Folder;
 use crate::host::readers::{Order, Wanted};
-use crate::machine::kv::KvCommand;
 use crate::membership::party::{Party, RoleKind};
 use crate::model::lab::chaos::verdict::{Exchange, Told};
 use crate::model::simulation::Options;
@@ -32,8 +34,6 @@ use crate::model::simulation::failure::Failure;
 use crate::model::simulation::run::World;
 use crate::model::simulation::scenario::{Scenario, Theme};
 use crate::net::pump::Received;
-use crate::paxos::limits::MAX_DATAGRAM;
-use crate::paxos::{Answer, AnyStateMachine, Ballot, Limits, StateMachine, acceptor, leader};
 use crate::status::{Report, StatusRequest};
 use crate::storage::snapshots::is_snapshot;
 use crate::wire::me::Me;
@@ -178,7 +178,7 @@ impl Script {
     #[track_caller]
     pub(super) fn acceptor(&self, member: usize) -> &acceptor::State {
         match self.members[member].roles.last().and_then(|role| role.state()) {
-            Some(crate::paxos::State::Acceptor(acceptor)) => acceptor,
+            Some(synod_paxos::State::Acceptor(acceptor)) => acceptor,
             _ => panic!("no acceptor runs"),
         }
     }

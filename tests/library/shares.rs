@@ -4,16 +4,17 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use super::peers::{ACCEPTOR, Peers, agreement, datagrams, messages_of};
-use crate::machine::batch::{KvCondition, KvOperation};
-use crate::machine::kv::{KvCommand, KvStore};
-use crate::membership::party::Party;
-use crate::model::simulation::cluster::environment::VirtualClock;
-use crate::net::pump::Turn;
-use crate::paxos::{
+use synod_machine::batch::{KvCondition, KvOperation};
+use synod_machine::kv::{KvCommand, KvStore};
+use synod_paxos::{
     AnyStateMachine, ClientId, Command, Instance, Limits, Message, Refusal, RequestId,
     RestoreError, StateMachine, StoreFull, Timing,
 };
+
+use super::peers::{ACCEPTOR, Peers, agreement, datagrams, messages_of};
+use crate::membership::party::Party;
+use crate::model::simulation::cluster::environment::VirtualClock;
+use crate::net::pump::Turn;
 use crate::status::StatusRequest;
 use crate::wire::datagram::Datagram;
 use crate::wire::keys::Quota;

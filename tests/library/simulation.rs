@@ -4,10 +4,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use synod_paxos::Answer;
+use synod_systems::mutants::mutant;
+use synod_systems::systems::system;
+
 use crate::model::lab::chaos::plan::Mistake;
 use crate::model::lab::chaos::verdict::{Exchange, Told};
-use crate::model::paxos::mutants::mutant;
-use crate::model::paxos::systems::system;
 use crate::model::simulation::cluster::traced::TraceLevel;
 use crate::model::simulation::coverage::{Choice, Covered, Runs};
 use crate::model::simulation::hunt::Found;
@@ -15,7 +17,6 @@ use crate::model::simulation::mutants::{SHELL_MUTANTS, ShellFault};
 use crate::model::simulation::scenario::Scenario;
 use crate::model::simulation::scenario::shrinking::Shrunk;
 use crate::model::simulation::{Options, Simulator};
-use crate::paxos::Answer;
 
 /// Runs these seeds. Returns the digest and the number of datagrams of each run.
 fn digests(seeds: std::ops::Range<u64>) -> Vec<(u64, u64)> {
@@ -30,6 +31,7 @@ fn digests(seeds: std::ops::Range<u64>) -> Vec<(u64, u64)> {
 
 /// The run stays the same even if other threads keep the processor busy.
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn a_seed_repeats_a_run_to_the_byte() {
     let alone = digests(0..6);
     assert!(alone.iter().all(|(_, datagrams)| *datagrams > 100), "{alone:?}");
@@ -60,6 +62,7 @@ fn is_found(name: &str, options: &Options) -> Found {
 
 /// The simulator detects these faults within its first 200 runs. The script `.ci/deep mutants` looks for all faults.
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn faults_of_the_surroundings_are_found() {
     let soon = [
         "length-believed",
@@ -80,6 +83,7 @@ fn faults_of_the_surroundings_are_found() {
 /// Each of these faults is in the leaders, acceptors or clients. Some faults change only which commands are applied,
 /// and not which commands are chosen.
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn faults_of_the_protocol_are_found() {
     let soon = ["stale-accept", "amnesia", "answer-lost-with-its-reply", "done-before-chosen"];
     for name in soon {
@@ -117,6 +121,7 @@ fn runs_that_cannot_show_a_fault_are_skipped() {
 
 /// Clients get an answer that says that the state machine panicked.
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn machines_that_panic_agree() {
     let panicked = |exchange: &Exchange| matches!(&exchange.told, Told::Done(done) if done.answer == Answer::Panicked);
     let mut simulator = Simulator::default();
@@ -130,6 +135,7 @@ fn machines_that_panic_agree() {
 
 /// The reduced run must fail with the same fault.
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn a_failing_run_is_made_smaller() {
     let mutant = SHELL_MUTANTS.iter().find(|mutant| mutant.name == "no-filling-up").unwrap();
     let (options, mut simulator) =

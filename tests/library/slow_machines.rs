@@ -6,22 +6,23 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::common::Cluster;
+use synod_machine::kv::KvCommand;
+use synod_paxos::{
+    AnyStateMachine, ClientId, Command, Context, Instance, Message, Outcome, RequestId,
+    RestoreError, Stance, StateMachine,
+};
+
 use super::script::{MILLI, SECOND, Script, members, scenario};
 use crate::client::Client;
 use crate::client::status_client::StatusClient;
 use crate::env::buggify::{Buggify, Site};
+use crate::fixtures::common::Cluster;
 use crate::host::keep_alive::MAX_BUSY;
-use crate::machine::kv::KvCommand;
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::client::Pace;
 use crate::model::simulation::cluster::machines::Program;
 use crate::model::simulation::cluster::settings::Settings;
 use crate::model::simulation::mutants::ShellFault;
-use crate::paxos::{
-    AnyStateMachine, ClientId, Command, Context, Instance, Message, Outcome, RequestId,
-    RestoreError, Stance, StateMachine,
-};
 use crate::status::Report;
 use crate::storage::disk_machine::{DiskError, DiskMachine};
 

@@ -11,25 +11,26 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use proptest::prelude::*;
 use stateright::actor::Id;
+use synod_machine::kv::{KvCommand, KvStore};
+use synod_paxos::Block;
+use synod_paxos::executor::Sessions;
+use synod_paxos::learner::Learner;
+use synod_paxos::spans::Spans;
+use synod_paxos::{
+    AnyStateMachine, Block, Command, Context, Decree, Instance, LeaderId, RestoreError, Retention,
+    Snapshot, StateMachine,
+};
 
 use super::applications::Listed;
-use super::common::identity_of;
 use crate::client::backup::{BackupError, Download};
 use crate::env::Environment;
 use crate::env::folder::Medium;
-use crate::machine::kv::{KvCommand, KvStore};
+use crate::fixtures::common::identity_of;
 use crate::membership::identity::{ClusterId, ClusterIdentity};
 use crate::membership::party::Party;
 use crate::model::lab::cleanup::Scratch;
 use crate::model::simulation::cluster::disk::{Call, Disk, Flakiness};
 use crate::model::simulation::cluster::environment::{Disks, Seeded, VirtualClock};
-use crate::paxos::executor::Sessions;
-use crate::paxos::learner::Learner;
-use crate::paxos::spans::Spans;
-use crate::paxos::{
-    AnyStateMachine, Block, Command, Context, Decree, Instance, LeaderId, RestoreError, Retention,
-    Snapshot, StateMachine,
-};
 use crate::storage::disk_machine::{DiskError, DiskMachine};
 use crate::storage::history_hash::Chain;
 use crate::storage::snapshots::{
@@ -60,7 +61,7 @@ fn machine() -> Machine {
 /// Creates a snapshot that covers this number of instances, and has values of this total size.
 pub(super) fn stored(until: u64, bytes: usize) -> Stored {
     let (mut history, mut chain) = (Learner::default(), Chain::default());
-    (0..until).for_each(|at| history.learn_one(Instance(at), Decree::Noop));
+    (0..until).for_each(|at| history.learn(Instance(at), &Block::from_iter([Decree::Noop])));
     chain.follow(&history, Instance(until));
     let mut machine = AnyStateMachine::new(KvStore::default());
     let mut left = bytes;
@@ -1084,7 +1085,7 @@ fn a_snapshot_keeps_the_time_of_the_log() {
     let snapshot = Arc::new(snapshot.followed_by(&log, retention));
     assert_eq!(snapshot.sessions.time.last_tick(), Some(Instance(3)));
     let mut history = Learner::after(Instance(3));
-    history.learn_one(Instance(3), tick);
+    history.learn(Instance(3), &Block::from_iter([tick]));
     chain.follow(&history, Instance(4));
     let shelf = machine().shelf;
     shelf.put(&Stored { snapshot: Arc::clone(&snapshot), chain }, None).unwrap();
@@ -1126,7 +1127,7 @@ impl Incremental {
 }
 
 pub(super) fn numbered_put(sequence: u64, bytes: usize) -> Decree {
-    let id = crate::paxos::RequestId { sequence, ..Default::default() };
+    let id = synod_paxos::RequestId { sequence, ..Default::default() };
     Decree::Command(Command {
         id,
         acknowledged: sequence,

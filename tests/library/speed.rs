@@ -62,6 +62,7 @@ fn a_disk_that_stalls_stops_neither_heartbeats_nor_puts() {
 
 /// Whichever quorum the primary has asked first, no put waits for the resend timer, which takes 20 ms.
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn a_follower_that_falls_silent_delays_no_put_for_long() {
     for size in [3, 9] {
         let mut cluster = busy(size, Options::default());

@@ -98,6 +98,7 @@ fn outages_do_not_depend_on_an_earlier_stall(timing: Timing, commands: u64) {
 
 /// The last requests come during the stall.
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn half_a_minute_after_a_stall_an_idle_cluster_replaces_its_primary_as_usual() {
     for timing in TIMINGS {
         outages_do_not_depend_on_an_earlier_stall(timing, 50);
@@ -105,6 +106,7 @@ fn half_a_minute_after_a_stall_an_idle_cluster_replaces_its_primary_as_usual() {
 }
 
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn half_a_minute_after_a_stall_a_busy_cluster_replaces_its_primary_as_usual() {
     for timing in TIMINGS {
         outages_do_not_depend_on_an_earlier_stall(timing, u64::MAX);
@@ -158,6 +160,7 @@ fn right_after_several_slow_syncs_a_primary_is_replaced_within_three_seconds() {
 
 /// The pauses between requests are longer than any measurement counts.
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn disks_that_stay_slow_keep_their_primary_through_long_pauses() {
     for sync in [300 * MILLI, 5 * SECOND] {
         let mut settings = members(3);
@@ -175,6 +178,7 @@ fn disks_that_stay_slow_keep_their_primary_through_long_pauses() {
 }
 
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn disks_that_become_slow_for_good_elect_and_serve() {
     for timing in TIMINGS {
         for sync in [SECOND / 2, 3 * SECOND] {

@@ -3,14 +3,16 @@
 use std::assert_matches;
 use std::task::Waker;
 
+use synod_machine::kv::KvCommand;
+use synod_paxos::{Instance, Limits};
+use synod_systems::mutants::mutant;
+
 use super::script::{MILLI, SECOND, Script, members, scenario};
 use crate::env::buggify::{Buggify, Site};
 use crate::host::handover::MAX_WAIT;
 use crate::host::handshake::Handshake;
 use crate::host::readers::Wanted;
-use crate::machine::kv::KvCommand;
 use crate::membership::party::RoleKind;
-use crate::model::paxos::mutants::mutant;
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::administrator::Plan;
 use crate::model::simulation::clients::client::Pace;
@@ -22,7 +24,6 @@ use crate::model::simulation::cluster::member::Member;
 use crate::model::simulation::cluster::role::Role;
 use crate::model::simulation::cluster::settings::{Machine, Settings};
 use crate::model::simulation::mutants::ShellFault;
-use crate::paxos::{Instance, Limits};
 use crate::status::{Report, StatusRequest};
 use crate::storage::journal::Journal as _;
 use crate::storage::snapshots::{RETRY_AFTER, Transfer, is_snapshot};

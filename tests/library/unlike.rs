@@ -3,11 +3,12 @@
 use std::assert_matches;
 use std::time::Duration;
 
-use super::common::{Cluster, first_request, three_members};
-use super::machines::{Diary, FULL, Sum, WELL};
+use synod_paxos::{Message, leader};
+
 use super::script::{MILLI, NO_SNAPSHOTS, SECOND, Script, members, three_with};
+use crate::fixtures::common::{Cluster, first_request, three_members};
+use crate::fixtures::machines::{Diary, FULL, Sum, WELL};
 use crate::membership::party::Party;
-use crate::paxos::{Message, leader};
 use crate::status::{Concerns, Report, StatusRequest};
 use crate::storage::snapshots::Transfer;
 use crate::*;

@@ -5,15 +5,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::RecvTimeoutError;
+use synod_paxos::{Answer, AnyStateMachine, Done, Outcome, RestoreError, StateMachine};
 
-use super::common::{Cluster, Temporary, three_members};
-use super::machines::Sum;
 use crate::client::Client;
 use crate::client::status_client::StatusClient;
 use crate::config::ClusterConfig;
+use crate::fixtures::common::{Cluster, Temporary, three_members};
+use crate::fixtures::machines::Sum;
 use crate::member::Member;
 use crate::net::pump::End;
-use crate::paxos::{Answer, AnyStateMachine, Done, Outcome, RestoreError, StateMachine};
 use crate::status::{RoleStatus, Status};
 
 const WITHIN: Duration = Duration::from_secs(60);

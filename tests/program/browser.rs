@@ -35,7 +35,7 @@ pub struct Browser {
 fn installed() -> Option<(&'static str, String)> {
     let Some(axe) = std::env::var_os("SYNOD_AXE") else {
         eprintln!(
-            "left out: SYNOD_AXE is not set; `.ci/deep explorer` runs the tests in a browser"
+            "left out: SYNOD_AXE is not set; `.ci/release explorer` runs the tests in a browser"
         );
         return None;
     };

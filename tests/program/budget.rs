@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-/// The maximum number of crates for each feature set, not counting this one.
+/// The maximum number of crates for each feature set, not counting our own.
 const CRATES: [(&[&str], usize); 4] = [
     (&["--no-default-features"], 84),
     (&["--no-default-features", "--features", "check"], 94),
@@ -15,9 +15,10 @@ const CRATES: [(&[&str], usize); 4] = [
 const NOT_IN_A_NODE: [&str; 7] =
     ["clap", "plotters", "batsat", "petgraph", "indicatif", "hdrhistogram", "tokio"];
 
-fn tree(options: &[&str]) -> String {
+fn tree(package: &str, options: &[&str]) -> String {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["tree", "--locked", "--offline", "--edges", "normal", "--prefix", "none"]);
+    cargo.args(["--package", package]);
     let output = cargo.args(options).current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
@@ -25,10 +26,10 @@ fn tree(options: &[&str]) -> String {
 
 /// The crates that `cargo tree` lists for these features.
 fn crates(features: &[&str]) -> BTreeSet<String> {
-    let tree = tree(features);
+    let tree = tree("synod", features);
     let package = |line: &str| line.split(' ').take(2).collect::<Vec<_>>().join(" ");
     let packages = tree.lines().filter(|line| !line.is_empty()).map(package);
-    packages.filter(|package| !package.starts_with("synod ")).collect()
+    packages.filter(|package| !package.starts_with("synod")).collect()
 }
 
 #[test]
@@ -54,7 +55,7 @@ fn each_released_feature_gives_what_it_gave() {
         ("internals", &[]),
     ] {
         let only = ["--no-default-features", "--features", feature];
-        let enabled = tree(&[&only[..], &["--depth", "0", "--format", "{f}"]].concat());
+        let enabled = tree("synod", &[&only[..], &["--depth", "0", "--format", "{f}"]].concat());
         let enabled: Vec<&str> = enabled.trim().split(',').collect();
         assert!(gives.iter().all(|it| enabled.contains(it)), "{feature} gives only {enabled:?}");
     }
@@ -69,5 +70,14 @@ fn a_node_is_built_without_checks_experiments_and_the_command_line() {
     for name in NOT_IN_A_NODE {
         assert!(!named(&node, name), "a node is built with {name}");
         assert!(named(&all, name), "{name} is a dependency");
+    }
+}
+
+/// So running code cannot influence the proof either.
+#[test]
+fn the_checker_and_the_proof_know_no_paxos() {
+    assert!(tree("synod-systems", &[]).contains("synod-paxos"));
+    for package in ["synod-checker", "synod-proofs"] {
+        assert!(!tree(package, &[]).contains("synod-paxos"), "{package}");
     }
 }

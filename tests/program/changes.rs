@@ -130,6 +130,7 @@ fn is_greeting(datagram: &[u8]) -> bool {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn an_address_that_only_the_operator_reaches_is_refused() {
     // The router tells a tool from a member by what it can read.
     let (cluster, log) = (Cluster::new("unreached").with_readable_keys(), Log::new());
@@ -258,6 +259,7 @@ fn members_say_how_to_change_addresses_that_an_epoch_has_set() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_log_that_is_kept_outlasts_changes_and_restarts_and_reaches_new_leaders() {
     let (cluster, log) = (Cluster::new("kept-log"), Log::new());
     set_snapshot(&cluster, 1 << 40);
@@ -323,6 +325,7 @@ fn the_log_has_a_gap_only_where_no_leader_has_kept_it_and_says_so() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_watcher_follows_the_members_when_all_leaders_are_exchanged() {
     let (cluster, log) = (Cluster::new("watched"), Log::new());
     let (mut members, at) = (cluster.start(&log), places());

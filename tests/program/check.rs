@@ -16,13 +16,13 @@ fn files(folder: &Folder) -> usize {
     fs::read_dir(&**folder).unwrap().count()
 }
 
-/// Runs the program with so little memory that it cannot visit all states of most systems. The limit includes the
-/// program's own code. The smallest check needs about 41,000 KiB.
+/// Runs the program with so little memory that it cannot visit all states of most systems. The smallest check
+/// needs about 14,000 KiB of data.
 fn starved(args: &[&str]) -> Output {
     if !IS_LINUX {
         return synod(args);
     }
-    let limited = "ulimit -v 45000 && exec \"$0\" \"$@\"";
+    let limited = "ulimit -d 18000 && exec \"$0\" \"$@\"";
     let program = env!("CARGO_BIN_EXE_synod");
     Command::new("sh").args(["-c", limited, program]).args(args).output().unwrap()
 }

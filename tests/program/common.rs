@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use synod::ClusterConfig;
-use synod::internals::Scratch;
+use synod::internals::model::lab::cleanup::Scratch;
 use synod::lab::free_ports;
 
 pub(crate) const CONFIG: [&str; 2] = ["--config", "test/cluster.toml"];

@@ -23,8 +23,8 @@ pub(super) fn sources(paths: &[&str]) -> Vec<(PathBuf, String)> {
     found
 }
 
-/// True for a file in `src` that only tests compile.
-fn is_test(path: &Path) -> bool {
+/// True for a file in `src` or `model` that only tests compile.
+pub(super) fn is_test(path: &Path) -> bool {
     let is_in_tests = path.parent().is_some_and(|folder| folder.ends_with("tests"));
     is_in_tests || path.ends_with("tests.rs") || path.ends_with("admission/system.rs")
 }
@@ -62,7 +62,7 @@ const IMPURE: [&str; 16] = [
     "HashSet",
     "crossbeam",
     "bincode",
-    "crate::codec",
+    "codec",
     "rand",
     "tracing",
     "Mutex",
@@ -70,7 +70,10 @@ const IMPURE: [&str; 16] = [
 
 #[test]
 fn the_protocol_does_no_io_and_knows_no_clock() {
-    for (path, text) in sources(&["src/paxos"]) {
+    let mut files = sources(&["src/paxos"]);
+    // The tests read conversations from files.
+    files.retain(|(path, _)| !path.starts_with(root().join("src/paxos/tests")));
+    for (path, text) in files {
         assert_eq!(offences(&text, &IMPURE), [""; 0], "{}", path.display());
     }
     assert_eq!(offences("use std::net::UdpSocket;", &IMPURE), ["std::net"]);
@@ -223,19 +226,21 @@ fn unnamed<'n>(page: &str, names: &[&'n str]) -> Vec<&'n str> {
     names.iter().filter(|name| !shows(name)).copied().collect()
 }
 
-/// Leaves a test of the program out of a plain `cargo test`.
+/// These leave a test out of a plain `cargo test`, and name the script that runs it.
 const LONG: &str = "#[ignore = \"long: .ci/run runs it\"]";
+const SLOW: &str = "#[ignore = \"slow: .ci/deep runs it\"]";
 
 /// No test may be disabled, unfinished, or dependent on a fixed waiting time.
 #[test]
 fn no_test_is_skipped_or_sleeps() {
     let forbidden = ["#[ignore", "thread::sleep", "todo!("];
-    let mut files = sources(&["tests", "proofs"]);
+    let mut files =
+        sources(&["tests", "proofs", "src/paxos", "model/checker", "model/paxos/tests"]);
     // This file names what it forbids.
     files.retain(|(path, _)| !path.ends_with(file!()));
     for (path, text) in files {
         let is_of_program = path.ancestors().any(|folder| folder.ends_with("tests/program"));
-        let text = if is_of_program { text.replace(LONG, "") } else { text };
+        let text = if is_of_program { text.replace(LONG, "") } else { text.replace(SLOW, "") };
         assert_eq!(offences(&text, &forbidden), [""; 0], "{}", path.display());
     }
 }

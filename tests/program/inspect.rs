@@ -5,10 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use serde_json::{Value, json};
-use synod::internals::{
-    Ballot, ClientId, Command, Decree, Directory, DiskJournal, Identity, Instance, Journal,
-    JournalId, LeaderId, Record, RequestId, SMALLEST_SEGMENT, Vote, create,
-};
+use synod::internals::env::folder::Directory;
+use synod::internals::storage::journal::Journal;
+use synod::internals::storage::journal::disk::{DiskJournal, create};
+use synod::internals::storage::journal::identity::{JournalId, Label};
+use synod::internals::storage::journal::segment::SMALLEST_SEGMENT;
+use synod_paxos::{Ballot, ClientId, Command, Decree, Instance, LeaderId, Record, RequestId, Vote};
 
 use crate::common::{Cluster, err, out};
 
@@ -47,8 +49,7 @@ fn ballot(round: u32) -> Ballot {
 fn written(cluster: &Cluster) -> PathBuf {
     let path = cluster.data("n9/acceptor");
     fs::create_dir_all(&path).unwrap();
-    let identity =
-        Identity { cluster: cluster.config().identity(), member: "n9/acceptor".to_owned() };
+    let identity = Label { cluster: cluster.config().identity(), member: "n9/acceptor".to_owned() };
     // The test locks the folder only once. A process that another test starts may inherit the lock for a moment, and
     // then a second attempt would fail.
     let mut folder = Directory::lock(&path).unwrap();

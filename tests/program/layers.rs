@@ -1,16 +1,18 @@
-//! Imports point one way. The tests follow them through other files, so nothing is reached by a detour.
+//! Imports within the crate `synod` point one way. The tests follow them through other files, so nothing is reached by
+//! a detour. Between crates, Cargo sees to that.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
-use super::house::{code, root, sources};
+use super::house::{code, is_test, root, sources};
 
 /// From the bottom to the top. A part imports only parts in earlier rows.
 const LAYERS: &[&[&str]] = &[
-    &["advice", "bounded", "codec", "queue_map", "system", "table", "text", "web", "proof"],
-    &["paxos", "read_ahead", "tcp", "model::checker"],
-    &["machine", "env"],
-    &["membership", "model::paxos"],
-    &["wire", "model::explorer"],
+    &["advice", "bounded", "system", "web"],
+    &["read_ahead", "tcp"],
+    &["env"],
+    &["membership"],
+    &["wire"],
     &["storage", "net"],
     &["status", "compat"],
     &["host", "config"],
@@ -44,6 +46,11 @@ const SERVICES: &[&str] = &[
 /// The modules that each module names.
 struct Imports(BTreeMap<String, BTreeSet<String>>);
 
+/// False for the files of the other crates, which lie among those of `synod`.
+fn is_of_synod(file: &Path) -> bool {
+    file.ancestors().find(|folder| folder.join("Cargo.toml").exists()) == Some(root())
+}
+
 fn is_in(module: &str, part: &str) -> bool {
     module.strip_prefix(part).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
 }
@@ -70,14 +77,13 @@ impl Imports {
     fn of_project() -> Self {
         let module = |(path, text): (std::path::PathBuf, String)| {
             let path = path.strip_prefix(root()).unwrap().with_extension("");
-            let path = path.to_str().unwrap().replace('/', "::").replace("proofs", "proof");
+            let path = path.to_str().unwrap().replace('/', "::");
             (path.trim_start_matches("src::").trim_end_matches("::mod").to_owned(), code(&text))
         };
-        let mut files: BTreeMap<_, _> =
-            sources(&["src", "model", "proofs"]).into_iter().map(module).collect();
-        let outside = ["lib", "main", "internals", "types", "model", "host::admission::system"];
-        let is_test = |name: &str| name.contains("::tests") || name.starts_with("proof::pump");
-        files.retain(|name, _| !outside.contains(&&**name) && !is_test(name));
+        let mut files = sources(&["src", "model"]);
+        files.retain(|(path, _)| is_of_synod(path) && !is_test(path));
+        let mut files: BTreeMap<_, _> = files.into_iter().map(module).collect();
+        files.retain(|name, _| !["lib", "main", "internals", "types", "model"].contains(&&**name));
         Imports::of(&files)
     }
 
@@ -135,7 +141,7 @@ fn layer(module: &str) -> (usize, &'static str) {
 
 #[test]
 fn each_folder_imports_only_lower_ones() {
-    let is_check = |module: &str| is_in(module, "model") || is_in(module, "proof");
+    let is_check = |module: &str| is_in(module, "model");
     let mut upwards = Vec::new();
     for (module, imports) in &Imports::of_project().0 {
         let is_below = |other: &&String| {
@@ -167,13 +173,20 @@ fn a_service_knows_neither_another_nor_the_host() {
     ));
 }
 
+/// Only the list of public names has the crates of the checks.
 #[test]
-fn the_checker_knows_no_paxos() {
-    let imports = Imports::of_project();
-    assert!(
-        !imports.reaches("model::checker", "paxos") && !imports.reaches("model::checker", "proof")
-    );
-    assert!(imports.reaches("model::explorer", "proof"));
+fn the_product_imports_no_crate_of_the_checks() {
+    let mut importers = BTreeSet::new();
+    for (path, text) in sources(&["src"]) {
+        let code = code(&text);
+        let names = |name: &str| code.contains(name);
+        if !is_test(&path)
+            && ["synod_checker", "synod_proofs", "synod_systems"].into_iter().any(names)
+        {
+            importers.insert(path);
+        }
+    }
+    assert_eq!(importers, ["src/lib.rs", "src/types.rs"].map(|file| root().join(file)).into());
 }
 
 #[test]

@@ -260,7 +260,7 @@ impl Turmoil<'_> {
     }
 }
 
-/// Each round goes from three members to five and back, and ends on other machines. `.ci/deep members` sets more rounds.
+/// Each round goes from three members to five and back, and ends on other machines. `.ci/release members` sets more rounds.
 #[test]
 #[ignore = "long: .ci/run runs it"]
 fn all_machines_are_exchanged_while_anybody_is_killed() {
@@ -292,6 +292,7 @@ fn all_machines_are_exchanged_while_anybody_is_killed() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn an_upgrade_can_be_undone_until_all_members_have_it_and_no_request_fails() {
     let (cluster, log) = (Cluster::new("upgraded"), Log::new());
     let (mut members, load) = (cluster.start(&log), Load::on(&cluster));

@@ -1,4 +1,4 @@
-//! Tests of a member's page, metrics and logs. `.ci/alerts` tests the alert rules.
+//! Tests of a member's page, metrics and logs. `.ci/scenarios BUILD alerts` tests the alert rules.
 
 use std::io::Write;
 use std::net::TcpStream;

@@ -60,7 +60,7 @@ fn a_link_leads_to_the_violation_and_the_keys_lead_through_the_run() {
     }
 }
 
-/// The page lists all faults. This test tries some of them, and `tests/library/explorer.rs` tries more.
+/// The page lists all faults. This test tries some of them, and `model/paxos/tests/explorer.rs` tries more.
 #[test]
 fn the_link_of_a_fault_leads_to_its_violation() {
     let Some(mut page) = Browser::open("page-faults", WINDOW) else { return };
@@ -301,7 +301,7 @@ fn a_search_ends_when_nobody_waits_for_its_answer() {
     );
 }
 
-/// Goes through the lessons on a telephone, and solves the last exercise by hand. `tests/library/lessons` checks what
+/// Goes through the lessons on a telephone, and solves the last exercise by hand. `model/paxos/tests/lessons` checks what
 /// the lessons say.
 #[test]
 fn a_student_guesses_watches_and_breaks_amnesia() {
@@ -443,7 +443,7 @@ fn a_run_is_saved_as_a_page_and_as_a_test() {
     assert!(!passes(&folder, &test.replace("= None;", "= Some(\"stale-accept\");")));
 }
 
-/// `tests/library/explorer.rs` builds the story of the fixture.
+/// `model/paxos/tests/explorer.rs` builds the story of the fixture.
 #[test]
 fn a_story_of_other_actors_is_played_without_a_word_of_paxos() {
     let Some(mut page) = Browser::open("page-actors", PHONE) else { return };
@@ -520,13 +520,18 @@ fn recorded() -> Cluster {
 #[test]
 fn a_replay_shows_no_running_member_as_down_and_its_times_in_order() {
     let Some(mut page) = Browser::open("page-replay", WINDOW) else { return };
-    let cluster = recorded();
+    let cluster = Cluster::new("page-replay");
+    let log = Log::new();
+    let recorded = ["n1", "n2"].map(|name| Member::record(&cluster, name, "what happened", &log));
+    let unrecorded = Member::spawn("n3", cluster.node("n3"), &log);
+    cluster.put("k", "v");
+    drop((recorded, unrecorded));
     let explorer =
         served(cluster.command(&["explore", "--replay", "what happened", CONFIG[0], CONFIG[1]]));
     page.go(&explorer.link);
     to_the_end(&mut page);
-    assert!(text(&mut page, ".state").contains("primary"));
     assert_eq!(page.eval("document.querySelectorAll('.life.down').length"), 0);
+    assert!(text(&mut page, ".state").contains("not recorded"));
     let times = page.eval("story.frames.map((frame) => frame.at)");
     assert!(times.as_array().unwrap().iter().map(Value::as_f64).is_sorted(), "{times}");
     has_no_errors(&page, &explorer.link);
@@ -700,7 +705,7 @@ fn staterights_explorer_shows_the_state_of_the_link() {
     }
 }
 
-/// `tests/library/explorer.rs` checks the properties for all mutants.
+/// `model/paxos/tests/explorer.rs` checks the properties for all mutants.
 #[test]
 fn staterights_explorer_lists_a_violated_goal_and_the_terminal_says_what_it_leaves_out() {
     let folder = Folder::new("stateright");

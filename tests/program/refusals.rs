@@ -7,8 +7,12 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use synod::internals::{Ballot, Directory, DiskJournal, Identity, Journal, LeaderId, Record};
+use synod::internals::env::folder::Directory;
+use synod::internals::storage::journal::Journal;
+use synod::internals::storage::journal::disk::DiskJournal;
+use synod::internals::storage::journal::identity::Label;
 use synod::lab::free_ports;
+use synod_paxos::{Ballot, LeaderId, Record};
 
 use crate::common::{CONFIG, Cluster, Log, Member, Spawned, err, json, out, text, wait_until};
 
@@ -253,7 +257,7 @@ fn new_node(cluster: &Cluster) -> Command {
 fn a_member_is_not_new_if_one_of_its_roles_has_run() {
     let cluster = Cluster::new("new-half");
     let folder = Directory::lock(&cluster.data("n1/acceptor")).unwrap();
-    let me = Identity { cluster: cluster.config().identity(), member: "n1/acceptor".to_owned() };
+    let me = Label { cluster: cluster.config().identity(), member: "n1/acceptor".to_owned() };
     let (mut journal, _) = DiskJournal::open(Box::new(folder), &me).unwrap();
     let ballot = Ballot { round: 1, leader: LeaderId(0) };
     journal.append(vec![Record::Promised(ballot)]).unwrap();

@@ -170,6 +170,7 @@ fn a_put_whose_outcome_is_unknown_is_asked_again_by_its_name_and_done_once() {
 
 /// A full store refuses puts, and goes on with everything else. Deleted keys make room, and so does a higher limit.
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_full_store_refuses_puts_in_words_until_there_is_room() {
     let cluster = Cluster::new("full");
     cluster.edit(|file| file.replace("[limits]\n", "[limits]\nstore = 100000\n"));
@@ -242,6 +243,7 @@ fn load_comes_from_one_socket_or_many() {
 /// A backup that is saved under load has all commands that were acknowledged before. A new cluster starts with the
 /// state of the backup. One of the new leaders has lost the backup file, and fetches the state from the other leaders.
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_cluster_begins_with_the_backup_of_another() {
     let Store { cluster, members: _members } = Store::start("backup");
     let load = [&["load", "--commands", "5000", "--clients", "8"][..], &CONFIG].concat();

@@ -10,19 +10,17 @@ use std::thread;
 use num_bigint::BigUint;
 use stateright::Expectation;
 use stateright::actor::{Id, LossyNetwork, Network};
+use synod_base::text::grouped;
 
 use super::report::{End, Error, Finding, LATE, Report};
 use super::run::{confirm, leaves_boundary, name, not_repeated};
 use super::tables::Action;
 use super::{ActorCheck, Checkable};
-use crate::model::checker::engine::observe::{Monitor, Observer};
-use crate::model::checker::engine::run::Run;
-use crate::model::checker::engine::symbolic::{Symbolic, deep_thread};
-use crate::model::checker::engine::universe::{
-    Event, Faults, MOST_ACTORS, Universe, UniverseError,
-};
-use crate::model::checker::engine::weight::MOST_ALIKE;
-use crate::text::grouped;
+use crate::engine::observe::{Monitor, Observer};
+use crate::engine::run::Run;
+use crate::engine::symbolic::{Symbolic, deep_thread};
+use crate::engine::universe::{Event, Faults, MOST_ACTORS, Universe, UniverseError};
+use crate::engine::weight::MOST_ALIKE;
 
 const CLOSURE: &str = "diagrams cannot judge a closure over the whole state: state it by facts, or leave out on_diagrams";
 const EVENTUALLY: &str = "diagrams do not judge what happens eventually: leave out on_diagrams";

@@ -9,7 +9,7 @@ use stateright::actor::{Envelope, Id};
 
 use super::Checkable;
 use super::tables::Action;
-use crate::model::checker::engine::liveness::Graph;
+use crate::engine::liveness::Graph;
 
 /// A step that a fair run does not put off for ever. Losses and crashes are none.
 #[derive(Clone, PartialEq, Eq, Hash)]

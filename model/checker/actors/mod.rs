@@ -83,6 +83,7 @@ type Search<A, C, H> = fn(&ActorCheck<A, C, H>) -> Result<Report, Error>;
 /// # use std::borrow::Cow;
 /// # use stateright::Expectation;
 /// # use stateright::actor::{Actor, ActorModel, Id, Out};
+/// # mod synod { pub mod check { pub use synod_checker::actors::{self, ActorCheck}; } }
 /// use synod::check::ActorCheck;
 ///
 /// /// Counts to three, with a message to itself for each number.

@@ -9,8 +9,8 @@ use stateright::actor::{Actor, ActorModel, ActorModelState, Envelope, Id};
 
 use super::tables::envelopes;
 use super::{Checkable, History};
-use crate::model::checker::engine::observe::{Judged, Observer};
-use crate::model::checker::engine::weight::Index;
+use crate::engine::observe::{Judged, Observer};
+use crate::engine::weight::Index;
 
 /// A part of a state, of which a property may state facts.
 #[non_exhaustive]

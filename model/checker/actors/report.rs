@@ -5,13 +5,13 @@ use std::fmt::{self, Write};
 use std::time::Duration;
 
 use stateright::Expectation;
+use synod_base::text::counted;
 use thiserror::Error;
 
 use super::property::Condition;
 use super::run::Run;
 use super::{ActorCheck, Checkable, History};
-use crate::model::checker::engine::weight::MOST_ALIKE;
-use crate::text::counted;
+use crate::engine::weight::MOST_ALIKE;
 
 /// The reason why a model has no verdicts.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -60,7 +60,7 @@ pub enum Error {
 
 impl Error {
     pub(super) fn panicked(panic: &(dyn Any + Send), steps: Vec<String>) -> Self {
-        Error::Panicked { message: crate::text::of_panic(panic).to_owned(), steps }
+        Error::Panicked { message: synod_base::text::of_panic(panic).to_owned(), steps }
     }
 }
 

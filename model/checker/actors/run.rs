@@ -11,8 +11,8 @@ use super::fairness::{DutyOf, duty};
 use super::report::{Error, kind};
 use super::tables::{Action, envelopes};
 use super::{ActorCheck, Checkable, History};
-use crate::model::checker::page::page_with_stories;
-use crate::model::checker::story::{Frame, Held, Message, Picture, Story, Verdict};
+use crate::page::page_with_stories;
+use crate::story::{Frame, Held, Message, Picture, Story, Verdict};
 
 /// A run that violates a property, or that is an example of a `Sometimes` property. It prints as numbered steps.
 #[derive(Clone)]

@@ -17,6 +17,7 @@ use indexmap::IndexSet;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use stateright::Expectation;
 use stateright::actor::ActorModelState;
+use synod_base::text::grouped;
 
 use super::fairness::{DutyOf, States, duty, without_goal};
 use super::property::{Condition, FactObserver};
@@ -24,8 +25,7 @@ use super::report::{End, Error, Finding, LATE, Report};
 use super::run::{self, name, words};
 use super::tables::{Action, Event, Stop, Tables};
 use super::{ActorCheck, Checkable, History};
-use crate::model::checker::engine::observe::{FactsId, Monitor};
-use crate::text::grouped;
+use crate::engine::observe::{FactsId, Monitor};
 
 /// The number of new states after which they are judged.
 const BATCH: usize = 1 << 14;

@@ -165,7 +165,7 @@ impl<A: CheckableActor, O: Remember<A>> Bridge<A, O> {
         }
         let mut place = 0;
         while let Some(state) = states.get_index(place).cloned()
-            && self.holds(0, &state)
+            && Self::holds(self, 0, &state)
         {
             for (action, next) in self.next_steps(&state) {
                 if states.insert(next) {
@@ -216,7 +216,6 @@ impl<A: CheckableActor, O: Remember<A>> Bridge<A, O> {
         Path::from_actions(self, start, &taken)
     }
 
-    #[cfg(test)]
     pub fn run(&self, path: Path<BridgeState<O::Fact>, BridgeStep>) -> Result<Run, UniverseError> {
         let states = path.clone().into_states();
         let place = self.init_states().iter().position(|start| Some(start) == states.first());
@@ -311,9 +310,9 @@ impl<F> BridgeState<F> {
     }
 }
 
-impl<A: CheckableActor, O: Remember<A>> Numbered for Bridge<A, O> {
-    fn holds(&self, number: usize, state: &BridgeState<O::Fact>) -> bool {
-        let Inner { universe, steps, held, refuted, .. } = &mut *self.lock();
+impl<A: CheckableActor, O: Remember<A>> Numbered<Self> for Bridge<A, O> {
+    fn holds(bridge: &Self, number: usize, state: &BridgeState<O::Fact>) -> bool {
+        let Inner { universe, steps, held, refuted, .. } = &mut *bridge.lock();
         if let Some((_, end)) = refuted
             && number == held.len()
         {
@@ -389,7 +388,7 @@ impl<A: CheckableActor, O: Remember<A>> Model for Bridge<A, O> {
     fn properties(&self) -> Vec<Property<Self>> {
         let Inner { held, refuted, .. } = &*self.lock();
         let held = held.iter().map(|Held(expectation, name, _)| (expectation.clone(), *name));
-        numbered_properties(
+        numbered_properties::<Self, _>(
             held.chain(refuted.iter().map(|(name, _)| (Expectation::Always, *name))),
         )
     }
@@ -436,27 +435,27 @@ impl fmt::Debug for BridgeStep {
     }
 }
 
-/// A model that identifies its properties by number. Stateright needs a plain function pointer for each property, and a
+/// Judges the properties of a model by their numbers. Stateright needs a plain function pointer for each property, and a
 /// function pointer cannot carry data.
-pub trait Numbered: Model {
+pub trait Numbered<M: Model> {
     /// True if the condition of a property holds in a state. The condition of an `always` property holds in each state
     /// that does not violate the property. The condition of a `sometimes` property holds in each state that is an
     /// example of the property.
-    fn holds(&self, number: usize, state: &Self::State) -> bool;
+    fn holds(model: &M, number: usize, state: &M::State) -> bool;
 }
 
 type Condition<M> = fn(&M, &<M as Model>::State) -> bool;
 
-fn condition<M: Numbered, const N: usize>(model: &M, state: &M::State) -> bool {
-    model.holds(N, state)
+fn condition<J: Numbered<M>, M: Model, const N: usize>(model: &M, state: &M::State) -> bool {
+    J::holds(model, N, state)
 }
 
 macro_rules! conditions {
     ($($number:literal)*) => {
         pub const MOST_PROPERTIES: usize = [$($number),*].len();
 
-        fn conditions<M: Numbered>() -> [Condition<M>; MOST_PROPERTIES] {
-            [$(condition::<M, $number>),*]
+        fn conditions<J: Numbered<M>, M: Model>() -> [Condition<M>; MOST_PROPERTIES] {
+            [$(condition::<J, M, $number>),*]
         }
     };
 }
@@ -464,11 +463,11 @@ macro_rules! conditions {
 conditions!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49);
 
 /// Converts the first [`MOST_PROPERTIES`] of the given properties to Stateright properties.
-pub fn numbered_properties<M: Numbered>(
+pub fn numbered_properties<J: Numbered<M>, M: Model>(
     held: impl Iterator<Item = (Expectation, &'static str)>,
 ) -> Vec<Property<M>> {
     let with = |((expectation, name), condition)| Property { expectation, name, condition };
-    held.zip(conditions::<M>()).map(with).collect()
+    held.zip(conditions::<J, M>()).map(with).collect()
 }
 
 /// The vertical distance between two steps, in pixels.

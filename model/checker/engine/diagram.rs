@@ -617,7 +617,7 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub(in crate::model::checker::engine) enum Fault {
+    pub(in crate::engine) enum Fault {
         /// The fault: a set operation starts at the topmost variable of the first set, even if the topmost variable of
         /// the second set lies further up.
         TopOfTheFirst,

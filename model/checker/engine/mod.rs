@@ -45,7 +45,7 @@ pub mod local_states;
 pub mod observe;
 pub mod replay;
 pub mod run;
-#[cfg(feature = "full")]
+#[cfg(feature = "swarm")]
 pub mod swarm;
 pub mod symbolic;
 pub mod symmetry;

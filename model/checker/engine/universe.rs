@@ -757,7 +757,6 @@ pub enum DiskModel {
 }
 
 impl Faults {
-    #[cfg(test)]
     pub const NONE: Faults =
         Faults { crashes: Vec::new(), total: 0, machine: DiskModel::Sound, at_once: false };
 

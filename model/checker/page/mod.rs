@@ -6,8 +6,9 @@
 //!
 //! **Architecture invariant: the page judges nothing, and only shows the verdicts of the properties.**
 
+use synod_base::drawing;
+
 use super::story::Story;
-use crate::web;
 
 /// The HTML document, with placeholders for the style, the lessons and the script.
 const DOCUMENT: &str = include_str!("page.html");
@@ -18,7 +19,7 @@ pub const ENGINE: &str = include_str!("engine.js");
 /// Creates the explorer's page as one HTML document.
 pub fn page() -> String {
     let script = [
-        web::SCRIPT,
+        drawing::SCRIPT,
         include_str!("film.js"),
         include_str!("live.js"),
         include_str!("run.js"),
@@ -30,7 +31,7 @@ pub fn page() -> String {
     ]
     .concat();
     DOCUMENT
-        .replace("/*style*/", &[web::STYLE, include_str!("page.css")].concat())
+        .replace("/*style*/", &[drawing::STYLE, include_str!("page.css")].concat())
         .replace("/*lessons*/", include_str!("lessons.json"))
         .replace("/*script*/", &script)
 }

@@ -1,7 +1,8 @@
 //! The options that say how datagrams travel in a benchmark.
 
+use synod_paxos::limits::MAX_DATAGRAM;
+
 use crate::model::lab::bench::Datagrams;
-use crate::paxos::limits::MAX_DATAGRAM;
 use crate::wire::fragments::LEAST_PATH;
 
 #[derive(Clone, Copy, Debug, clap::Args)]

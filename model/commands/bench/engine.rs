@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use clap::Parser;
 use serde::{Deserialize, Serialize};
+use synod_systems::backend::{Backend, Held};
+use synod_systems::systems::{GRID, Point};
 
 use super::plot::{Panel, plot};
 use crate::cli::output::{Bars, Verdict, fail, grouped, json, say, table};
 use crate::model::commands::output_file::NewFile;
 use crate::model::commands::worker::{Checked, check_in_child};
-use crate::model::paxos::backend::{Backend, Held};
-use crate::model::paxos::systems::{GRID, Point};
 
 /// Measure the checking engine: states per second, bytes per state, nodes of decision diagrams, and how these numbers
 /// grow with leaders, acceptors, rounds, commands and crashes.

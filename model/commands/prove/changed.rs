@@ -2,20 +2,20 @@
 //! specification.
 
 use serde::Serialize;
+use synod_base::text::{counted, unknown};
+use synod_checker::story::Story;
+use synod_proofs::chain::EPOCH;
+use synod_proofs::countermodel::{Countermodel, Explanation};
+use synod_proofs::sensitivity::{Row, Without, changes};
+use synod_proofs::spec::faults::faults;
+use synod_proofs::spec::vocabulary::{BALLOT, INSTANCE, NODE, VALUE};
+use synod_proofs::spec::{Specification, paxos, specifications};
+use synod_systems::mutants::mutant;
 
 use super::{ProveError, kind_and_name};
 use crate::cli::bytes::for_shell;
 use crate::cli::output::{Bars, Verdict, json, say, table, warn};
-use crate::model::checker::story::Story;
 use crate::model::commands::in_parallel;
-use crate::model::paxos::mutants::mutant;
-use crate::proof::chain::EPOCH;
-use crate::proof::countermodel::{Countermodel, Explanation};
-use crate::proof::sensitivity::{Row, Without, changes};
-use crate::proof::spec::faults::faults;
-use crate::proof::spec::vocabulary::{BALLOT, INSTANCE, NODE, VALUE};
-use crate::proof::spec::{Specification, paxos, specifications};
-use crate::text::{counted, unknown};
 
 #[derive(Serialize)]
 struct Json {
@@ -209,7 +209,11 @@ pub(in crate::model::commands) fn countermodels(name: &str) -> Result<Vec<Story>
         let specification = without.specification();
         let shown = in_parallel(&specification.unprovable()?, |obligation| {
             let countermodel = obligation.countermodel(specification.small)?;
-            Some(Story::of_countermodel(&specification, obligation, &countermodel))
+            Some(synod_systems::explorer::countermodel::story(
+                &specification,
+                obligation,
+                &countermodel,
+            ))
         });
         let (kind, name) = kind_and_name(without);
         let fault = if kind == "fault" { name } else { format!("without the {kind} '{name}'") };

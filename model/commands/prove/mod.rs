@@ -8,19 +8,19 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+pub(super) use changed::countermodels;
 use clap::Parser;
 use serde::Serialize;
+use synod_proofs::countermodel::Explanation;
+use synod_proofs::ground::{Outcome, Problem, ProofError, prove};
+use synod_proofs::limit::{Basis, Limit};
+use synod_proofs::obligation::Obligation;
+use synod_proofs::sensitivity::Without;
+use synod_proofs::spec::{Action, Effect, Named, Specification, specifications};
 use thiserror::Error;
 
 use crate::cli::output::{Verdict, fail, json, say, table};
 use crate::cli::table::paragraph;
-use crate::proof::countermodel::Explanation;
-use crate::proof::ground::{Outcome, Problem, ProofError, prove};
-use crate::proof::limit::{Basis, Limit};
-use crate::proof::obligation::Obligation;
-use crate::proof::sensitivity::Without;
-use crate::proof::spec::{Action, Effect, Named, Specification, specifications};
-pub(super) use changed::countermodels;
 
 /// Prove agreement, linearizable reads and progress, for any number of acceptors, quorums, ballots, instances and values.
 #[derive(Debug, Parser)]

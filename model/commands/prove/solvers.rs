@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use serde::Serialize;
+use synod_proofs::smt::{Answer, Query};
+use synod_proofs::spec::specifications;
 
 use super::ProveError;
 use super::changed::rows;
 use crate::cli::output::{Bars, Verdict, json, say, table};
 use crate::model::commands::in_parallel;
 use crate::model::lab::cleanup::ChildProcess;
-use crate::proof::smt::{Answer, Query};
-use crate::proof::spec::specifications;
 use crate::system::children::has_ended_well;
 
 /// Creates all queries: the queries of the proof, and one query for each change to the specification.

@@ -20,7 +20,11 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
+use plan::{File, FileMember, Mistake, OLDER, Roster, Round, copy, empty, entries, replace};
 use serde::Serialize;
+use synod_paxos::{Command, Decree, Instance, LeaderId, Limits, RequestId};
+use verdict::{Exchange, History, Told, judge};
+use workload::{Acknowledged, Load, Workload};
 
 use super::cleanup::Scratch;
 use super::member::Program;
@@ -31,11 +35,7 @@ use crate::config::ClusterConfig;
 use crate::env::folder::Directory;
 use crate::membership::identity::ClusterId;
 use crate::membership::party::RoleKind;
-use crate::paxos::{Command, Decree, Instance, LeaderId, Limits, RequestId};
 use crate::status::Page;
-use plan::{File, FileMember, Mistake, OLDER, Roster, Round, copy, empty, entries, replace};
-use verdict::{Exchange, History, Told, judge};
-use workload::{Acknowledged, Load, Workload};
 
 /// The parameters of a chaos experiment.
 #[derive(Clone, Debug)]

@@ -17,12 +17,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::workload::Workload;
-use crate::machine::kv::KvCommand;
-use crate::paxos::pieces::{Label, Piece};
-use crate::paxos::{
+use synod_machine::kv::KvCommand;
+use synod_paxos::pieces::{Label, Piece};
+use synod_paxos::{
     Answer, AnyStateMachine, Command, Context, Decree, Done, Instance, Outcome, RequestId,
 };
+
+use super::workload::Workload;
 
 /// A client's request, and its outcome.
 #[derive(Clone, Debug)]
@@ -423,10 +424,11 @@ impl<'e> Requests<'e> {
 mod tests {
     use std::assert_matches;
 
+    use synod_machine::kv::KvStore;
+    use synod_paxos::{AnyStateMachine, ClientId, Command};
+
     use super::*;
-    use crate::machine::kv::KvStore;
     use crate::model::lab::chaos::workload::StoreWorkload;
-    use crate::paxos::{AnyStateMachine, ClientId, Command};
 
     fn id(sequence: u64) -> RequestId {
         RequestId { client: ClientId::original(1), sequence }

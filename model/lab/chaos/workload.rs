@@ -7,14 +7,14 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
+use synod_machine::batch::KvOperation;
+use synod_machine::kv::{Bytes, KvCommand, KvReply, KvStore};
+use synod_paxos::{Answer, AnyStateMachine, Done, LeaderId, Outcome};
 
 use super::verdict::{Exchange, Told};
 use crate::client::Client;
 use crate::client::driver::ClientError;
 use crate::config::ClusterConfig;
-use crate::machine::batch::KvOperation;
-use crate::machine::kv::{Bytes, KvCommand, KvReply, KvStore};
-use crate::paxos::{Answer, AnyStateMachine, Done, LeaderId, Outcome};
 
 /// A workload, which provides the clients' commands and the state machine that applies them. Each client has its own
 /// copy of the workload.

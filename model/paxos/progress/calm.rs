@@ -16,10 +16,10 @@ use std::sync::Arc;
 use indexmap::IndexSet;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use stateright::actor::Id;
+use synod_checker::engine::observe::Judged;
+use synod_paxos::{Command, Instance, Message, RequestId, Timer};
 
 use super::unbounded::{CLIENT, CLIENT_NUMBER, Local, Unbounded, lock};
-use crate::model::checker::engine::observe::Judged;
-use crate::paxos::{Command, Instance, Message, RequestId, Timer};
 
 /// A primary that hears no quorum steps down after 24 resend timeouts, and a campaign after that may fail once.
 const MAX_ROUNDS: usize = 40;

@@ -1,4 +1,4 @@
-//! Ties the [proof of progress](crate::proof::progress) to the real actors, and looks for dead ends.
+//! Ties the [proof of progress](synod_proofs::progress) to the real actors, and looks for dead ends.
 //!
 //! A system ends at its bounds, and its network never loses anything for good. So it cannot show by itself that a leader
 //! repeats a proposal, or that a cluster recovers in the round after its last. These checks therefore take each state that
@@ -15,13 +15,14 @@ mod calm;
 mod probes;
 pub mod unbounded;
 
+use synod_checker::engine::observe::Judged;
+use synod_paxos::{Members, Reductions, Timer};
+
 use self::probes::{acceptor, candidate, catch_up, primary, queue};
 use self::unbounded::{Local, Subject};
 use super::facts::{Fact, Facts, Topic};
 use super::properties::{Find, Kind, Property};
 use super::system::{Bounds, System};
-use crate::model::checker::engine::observe::Judged;
-use crate::paxos::{Members, Reductions, Timer};
 
 macro_rules! probes {
     ($($name:literal: $probe:path,)*) => {

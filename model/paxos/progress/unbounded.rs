@@ -13,13 +13,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use indexmap::IndexSet;
 use rustc_hash::FxBuildHasher;
 use stateright::actor::{Actor, Command as Effect, Id, Out, model_timeout};
-
-use super::calm::Memo;
-use crate::paxos::limits::MOST_READS;
-use crate::paxos::{
+use synod_paxos::limits::MOST_READS;
+use synod_paxos::{
     Acceptor, AcceptorSet, Leader, Limits, Members, Message, Node, Role, Rulebook, Rules, Saving,
     Setup, Start, State, Storage, Timer, Timing, leader,
 };
+
+use super::calm::Memo;
 
 /// The timers that run out by themselves at a member. The others stand for an operator, or for a link with room.
 const TIMERS: [Timer; 6] = [
@@ -36,12 +36,6 @@ pub(super) const CLIENT: usize = 1000;
 
 /// The number of that client, which is above those of all systems.
 pub(super) const CLIENT_NUMBER: u128 = 1000;
-
-impl Rulebook for Arc<Rules> {
-    fn rules(&self) -> &Rules {
-        self
-    }
-}
 
 /// The leaders and acceptors of a system, without its bounds.
 #[derive(Debug)]

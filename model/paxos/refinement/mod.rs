@@ -1,5 +1,5 @@
 //! Checks refinement: interprets the states and steps of the real actors as states and steps of the specification in
-//! [`crate::proof::spec`].
+//! [`synod_proofs::spec`].
 //!
 //! The specification's state consists of everything that actors have ever sent or learned. The module `view` derives
 //! the specification's state from messages and from the leaders' own states. The checks see an acceptor's memory only
@@ -51,6 +51,12 @@ mod view;
 
 use std::sync::LazyLock;
 
+use synod_checker::engine::observe::Judged;
+use synod_paxos::{Members, Vote};
+use synod_proofs::logic::{Element, Formula, Valuation, Var};
+use synod_proofs::spec::vocabulary::*;
+use synod_proofs::spec::{Action, Specification, paxos};
+
 pub use self::reads::READ_STEPS;
 use self::view::{PromisePage, View};
 use super::facts::Topic::{self, Cast, Learned, Page, Pledged, Proposed, Submitted, Told};
@@ -58,11 +64,6 @@ use super::facts::{Fact, Facts};
 use super::properties::Find::{self, InEachActor, InStates, InSteps};
 use super::properties::{Kind, Property, StepSeen};
 use super::system::System;
-use crate::model::checker::engine::observe::Judged;
-use crate::paxos::{Members, Vote};
-use crate::proof::logic::{Element, Formula, Valuation, Var};
-use crate::proof::spec::vocabulary::*;
-use crate::proof::spec::{Action, Specification, paxos};
 
 const fn always(name: &'static str, topics: &'static [Topic], find: Find) -> Property {
     Property::that(name, Kind::Always, topics, find)
@@ -124,7 +125,6 @@ pub static EXPLAINED: Property = always(
     InSteps(performed),
 );
 
-#[cfg(test)]
 pub fn property(name: &str) -> Option<&'static Property> {
     STATES.iter().chain(&STEPS).chain([&ALONE]).find(|property| property.name == name)
 }

@@ -1,4 +1,4 @@
-//! Checks that the steps of a read are actions of the specification in [`crate::proof::reads`].
+//! Checks that the steps of a read are actions of the specification in [`synod_proofs::reads`].
 //!
 //! The specification has no numbers for polls. An acceptor's confirmation counts for each read whose poll has its ballot,
 //! and at most its number. So a poll must get a number that nobody has confirmed yet, or a confirmation would come before
@@ -6,19 +6,20 @@
 
 use std::sync::LazyLock;
 
+use synod_checker::engine::observe::Judged;
+use synod_paxos::spans::ALL;
+use synod_paxos::{Ballot, Instance, Members, RequestId};
+use synod_proofs::logic::Element;
+use synod_proofs::reads::{BEGAN, CLEARED, CONFIRMED, POLLED, R, reads};
+use synod_proofs::spec::Specification;
+use synod_proofs::spec::vocabulary::{B, K, N};
+
 use super::view::View;
 use super::{always, any, unexplained_in};
-use crate::model::checker::engine::observe::Judged;
-use crate::model::paxos::facts::Fact;
-use crate::model::paxos::facts::Topic::{Log, Page, Pledged, Polls, Proposed, Reads};
-use crate::model::paxos::properties::Find::InSteps;
-use crate::model::paxos::properties::{Property, StepSeen};
-use crate::paxos::spans::ALL;
-use crate::paxos::{Ballot, Instance, Members, RequestId};
-use crate::proof::logic::Element;
-use crate::proof::reads::{BEGAN, CLEARED, CONFIRMED, POLLED, R, reads};
-use crate::proof::spec::Specification;
-use crate::proof::spec::vocabulary::{B, K, N};
+use crate::facts::Fact;
+use crate::facts::Topic::{Log, Page, Pledged, Polls, Proposed, Reads};
+use crate::properties::Find::InSteps;
+use crate::properties::{Property, StepSeen};
 
 /// The properties of the steps of systems with reads.
 pub static READ_STEPS: [Property; 3] = [

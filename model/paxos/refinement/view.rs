@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::model::paxos::facts::{Fact, Facts};
-use crate::paxos::{
+use synod_paxos::{
     AcceptorId, AcceptorSet, Ballot, Decree, Instance, MAX_ACCEPTORS, Members, Vote,
 };
-use crate::proof::logic::{Element, Relation, Sort, Structure, Valuation, Var, values_in_words};
-use crate::proof::reads::READ;
-use crate::proof::spec::vocabulary::*;
+use synod_proofs::logic::{Element, Relation, Sort, Structure, Valuation, Var, values_in_words};
+use synod_proofs::reads::READ;
+use synod_proofs::spec::vocabulary::*;
+
+use crate::facts::{Fact, Facts};
 
 /// A structure that represents a state of the specification, together with the meaning of the structure's elements.
 #[derive(Debug)]

@@ -1,5 +1,8 @@
 //! Systems with a member's settings, for what applications need.
 
+use synod_paxos::LeaderId;
+use synod_paxos::Timer::{Apply, Election, Handover, Heartbeat, Snapshot};
+
 use super::members::{
     ANSWERED, CHOSEN, CLOSE, DECIDES, LISTENER, ONE, ONE_ANSWERS_ALL, OWN_READS, READER, TRIMS,
     WRITER_AND_READER, crash_of, founded, ticking, with,
@@ -9,12 +12,8 @@ use super::{
     ALONE, CLIENT, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN,
     SYSTEM, campaigner, follower, founder,
 };
-use crate::model::paxos::application::{EVEN, Kept, LARGE};
-use crate::model::paxos::system::{
-    Bounds, ClientBounds, Close, Crashes, LeaderBounds, LeftOut, System,
-};
-use crate::paxos::LeaderId;
-use crate::paxos::Timer::{Apply, Election, Handover, Heartbeat, Snapshot};
+use crate::application::{EVEN, Kept, LARGE};
+use crate::system::{Bounds, ClientBounds, Close, Crashes, LeaderBounds, LeftOut, System};
 
 pub(super) const WHOLE: &str = "half a command is never applied";
 pub(super) const REACHED: &str = "what is done has reached the machine";

@@ -1,9 +1,10 @@
 //! Systems whose acceptors correct their votes for proposals that have lost.
 
+use synod_paxos::Switch::{AcceptorRepair, Audits, BroadcastCommits, DistinguishedLearner, Nacks};
+use synod_paxos::{Quorums, Timer};
+
 use super::{BASIC, REDUCED, SYSTEM, campaigner};
-use crate::model::paxos::system::{Bounds, LeaderBounds, System};
-use crate::paxos::Switch::{AcceptorRepair, Audits, BroadcastCommits, DistinguishedLearner, Nacks};
-use crate::paxos::{Quorums, Timer};
+use crate::system::{Bounds, LeaderBounds, System};
 
 const AUDITED: Bounds = Bounds {
     reductions: BASIC.with(&[DistinguishedLearner, AcceptorRepair, Audits]).without(&[Nacks]),

@@ -3,14 +3,15 @@
 //! The network may repeat any message at any time, so the cluster may execute a request long after the client has given
 //! it up.
 
+use synod_paxos::Switch::{DistinguishedLearner, Nacks};
+use synod_paxos::log_time::LEASE_TIME;
+use synod_paxos::{Quorums, Start, Timer};
+
 use super::{
     ALONE, BASIC, CLIENT, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN,
     REDUCED, RETRYING, SYSTEM, campaigner, elector,
 };
-use crate::model::paxos::system::{Bounds, ClientBounds, Crashes, LeaderBounds, System};
-use crate::paxos::Switch::{DistinguishedLearner, Nacks};
-use crate::paxos::log_time::LEASE_TIME;
-use crate::paxos::{Quorums, Start, Timer};
+use crate::system::{Bounds, ClientBounds, Crashes, LeaderBounds, System};
 
 /// Bounds with a single acceptor, so that one vote is enough to choose a decree.
 const ONE: Bounds =

@@ -3,6 +3,8 @@
 //! The first system has local reads, a learner, a named successor, pieces and a state machine on disk at once. That is
 //! too large to add anything to, so each of the others has two or three of them beside some further features.
 
+use synod_paxos::Timer::{Election, Handover, Heartbeat, Resend, Snapshot};
+
 use super::applications::{LOCAL_READER, NO_CAMPAIGN, REACHED, WHOLE, WITH_LEARNER, to_second};
 use super::members::{
     CHOSEN, CLOSE, DECIDES, LISTENER, ONE, READER, TOO_LATE, TRIMS, WRITER_AND_READER, crash_of,
@@ -13,9 +15,8 @@ use super::{
     CLIENT, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN, SYSTEM,
     follower, founder,
 };
-use crate::model::paxos::application::{Kept, LARGE};
-use crate::model::paxos::system::{Bounds, Close, LeaderBounds, LeftOut, System};
-use crate::paxos::Timer::{Election, Handover, Heartbeat, Resend, Snapshot};
+use crate::application::{Kept, LARGE};
+use crate::system::{Bounds, Close, LeaderBounds, LeftOut, System};
 
 const UP_TO_INSTANCE: &str = "a read shows the log up to its instance";
 

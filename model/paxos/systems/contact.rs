@@ -1,13 +1,14 @@
 //! Systems whose leaders lead and campaign only while they hear a quorum.
 
+use synod_paxos::Switch::{AcceptorRepair, Candidacies, DistinguishedLearner, QuorumChecks};
+use synod_paxos::{Quorums, Start, Timer};
+
 use super::members::{ONE, with};
 use super::reads::{FRESH, NO_LOGS, ONE_LEARNS, RIVALS};
 use super::{
     ALONE, BASIC, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_TRUE, REDUCED, SYSTEM, campaigner, founder,
 };
-use crate::model::paxos::system::{Bounds, LeaderBounds, LeftOut, System};
-use crate::paxos::Switch::{AcceptorRepair, Candidacies, DistinguishedLearner, QuorumChecks};
-use crate::paxos::{Quorums, Start, Timer};
+use crate::system::{Bounds, LeaderBounds, LeftOut, System};
 
 const CHECKED: Bounds = Bounds {
     patience: 0,

@@ -1,9 +1,10 @@
 //! Systems whose members change.
 
+use synod_paxos::Switch::{DistinguishedLearner, Nacks};
+use synod_paxos::{Start, Timer};
+
 use super::{ALONE, BASIC, NONE_REJECTED, NONE_UNKNOWN, REDUCED, RETRYING, SYSTEM, campaigner};
-use crate::model::paxos::system::{Bounds, Close, Crashes, Epochs, LeaderBounds, LeftOut, System};
-use crate::paxos::Switch::{DistinguishedLearner, Nacks};
-use crate::paxos::{Start, Timer};
+use crate::system::{Bounds, Close, Crashes, Epochs, LeaderBounds, LeftOut, System};
 
 const DECIDES: &str = "the next epoch decides";
 const BEGINS: &str = "the next epoch can begin";

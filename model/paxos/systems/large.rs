@@ -1,11 +1,12 @@
 //! The largest systems that were exhausted, and those that only random walks explore.
 
+use synod_paxos::Timer::{Election, Handover, Heartbeat, Idle, Resend, Snapshot};
+
 use super::applications::{NO_CAMPAIGN, REACHED, WHOLE, to_second};
 use super::members::{CHOSEN, CLOSE, crash_of, founded};
 use super::*;
-use crate::model::paxos::application::{self, Kept};
-use crate::model::paxos::system::Close;
-use crate::paxos::Timer::{Election, Handover, Heartbeat, Idle, Resend, Snapshot};
+use crate::application::{self, Kept};
+use crate::system::Close;
 
 /// Finds the system with this name. The function also finds systems that serve only for measurements.
 pub fn measured_system(name: &str) -> Option<&'static System> {

@@ -1,16 +1,15 @@
 //! Systems with a member's settings. With those of `applications` and `combinations`, they let every pair of
-//! [features](crate::model::paxos::features) meet.
+//! [features](crate::features) meet.
 //!
 //! The states multiply with each acceptor that is asked, so most of these systems ask one or two.
+
+use synod_paxos::Timer::{self, Election, Handover, Heartbeat, Idle, Resend, Snapshot};
 
 use super::{
     ALONE, BASE, CLIENT, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN,
     RETRYING, SYSTEM, campaigner, follower, founder,
 };
-use crate::model::paxos::system::{
-    Bounds, ClientBounds, Close, Crashes, Epochs, LeaderBounds, LeftOut, System,
-};
-use crate::paxos::Timer::{self, Election, Handover, Heartbeat, Idle, Resend, Snapshot};
+use crate::system::{Bounds, ClientBounds, Close, Crashes, Epochs, LeaderBounds, LeftOut, System};
 
 pub(super) const CHOSEN: &str = "a command is chosen";
 pub(super) const ANSWERED: &str = "a request is answered";

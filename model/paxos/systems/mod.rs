@@ -29,28 +29,25 @@ mod clients;
 mod combinations;
 mod contact;
 mod epochs;
-#[cfg(feature = "full")]
 mod growth;
-#[cfg(feature = "full")]
 mod large;
 mod members;
 mod protocol;
 mod reads;
 
-#[cfg(feature = "full")]
+use synod_paxos::Switch::Nacks;
+use synod_paxos::Switch::{
+    AcceptorRepair, Audits, Batching, Blocks, BroadcastCommits, Candidacies, DistinguishedLearner,
+    QuorumChecks,
+};
+use synod_paxos::limits::MOST_READS;
+use synod_paxos::{LeaderId, Quorums, Reductions, Start, Timer};
+
 pub use self::{
     growth::{GRID, Point},
     large::{LARGE, LARGEST, measured_system},
 };
 use super::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, LeftOut, System};
-#[cfg(feature = "full")]
-use crate::paxos::Switch::Nacks;
-use crate::paxos::Switch::{
-    AcceptorRepair, Audits, Batching, Blocks, BroadcastCommits, Candidacies, DistinguishedLearner,
-    QuorumChecks,
-};
-use crate::paxos::limits::MOST_READS;
-use crate::paxos::{LeaderId, Quorums, Reductions, Start, Timer};
 
 /// All systems that the checker explores completely, but for the largest.
 pub fn systems() -> impl Iterator<Item = &'static System> {
@@ -103,7 +100,7 @@ pub(super) const fn elector(asks: &'static [u8], commands: u64) -> LeaderBounds 
 }
 
 /// A leader that begins as a member does. It proposes in blocks, and has no commands of its own.
-pub(crate) const fn follower(asks: &'static [u8], timers: &'static [Timer]) -> LeaderBounds {
+pub const fn follower(asks: &'static [u8], timers: &'static [Timer]) -> LeaderBounds {
     LeaderBounds {
         start: Start::Follow,
         asks,
@@ -117,12 +114,12 @@ pub(crate) const fn follower(asks: &'static [u8], timers: &'static [Timer]) -> L
 }
 
 /// A leader that proposes in blocks, and campaigns at each start, as after a handover.
-pub(crate) const fn founder(asks: &'static [u8], commands: u64) -> LeaderBounds {
+pub const fn founder(asks: &'static [u8], commands: u64) -> LeaderBounds {
     LeaderBounds { joins: true, ..campaigner(asks, commands) }
 }
 
 /// The default of a system: three acceptors and one instance, with a member's settings.
-pub(crate) const BASE: Bounds = Bounds {
+pub const BASE: Bounds = Bounds {
     leaders: &[],
     acceptors: 3,
     quorums: &Quorums::Majority,
@@ -149,7 +146,7 @@ pub(crate) const BASE: Bounds = Bounds {
 };
 
 /// Paxos with refusals, in which all leaders learn from the votes.
-pub(crate) const BASIC: Reductions = Reductions::NONE.without(&[
+pub const BASIC: Reductions = Reductions::NONE.without(&[
     DistinguishedLearner,
     BroadcastCommits,
     Candidacies,
@@ -161,7 +158,7 @@ pub(crate) const BASIC: Reductions = Reductions::NONE.without(&[
 ]);
 
 /// The default of systems with reductions. They give lessons and short counterexamples, and links name their steps.
-pub(crate) const REDUCED: Bounds =
+pub const REDUCED: Bounds =
     Bounds { reductions: BASIC, patience: 10, waiting_reads: MOST_READS, ..BASE };
 
 /// A system that has no clients, and that can be checked in seconds.

@@ -1,14 +1,15 @@
 //! Systems that focus on leaders and acceptors. Some of these systems also have clients.
 
+use synod_paxos::Switch::{
+    AcceptorRepair, Batching, Blocks, BroadcastCommits, Candidacies, DistinguishedLearner, Nacks,
+};
+use synod_paxos::{LeaderId, Quorums, Start, Timer};
+
 use super::{
     ALONE, BASIC, CLIENT, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN, REDUCED,
     RETRYING, SYSTEM, campaigner, elector,
 };
-use crate::model::paxos::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, System};
-use crate::paxos::Switch::{
-    AcceptorRepair, Batching, Blocks, BroadcastCommits, Candidacies, DistinguishedLearner, Nacks,
-};
-use crate::paxos::{LeaderId, Quorums, Start, Timer};
+use crate::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, System};
 
 /// Systems that stock Stateright can also explore completely, in seconds.
 pub(super) static SMALL: [System; 12] = [

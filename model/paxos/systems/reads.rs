@@ -1,11 +1,12 @@
 //! Systems with a client that reads without a log entry.
 
+use synod_paxos::Switch::{Batching, DistinguishedLearner, Nacks};
+use synod_paxos::{LeaderId, Quorums, Timer};
+
 use super::{
     BASIC, CLIENT, NO_CLIENTS, NONE_FINAL, NONE_OVER, NONE_TRUE, REDUCED, SYSTEM, campaigner,
 };
-use crate::model::paxos::system::{Bounds, ClientBounds, Close, Crashes, Epochs, LeftOut, System};
-use crate::paxos::Switch::{Batching, DistinguishedLearner, Nacks};
-use crate::paxos::{LeaderId, Quorums, Timer};
+use crate::system::{Bounds, ClientBounds, Close, Crashes, Epochs, LeftOut, System};
 
 pub(super) const FRESH: &str = "reads see all that was applied";
 pub(super) const SEES: &str = "a read sees a command";

@@ -1,11 +1,12 @@
 //! Checks that the log explains all that clients were told.
 
+use synod_paxos::{Decree, leader};
+
 use super::ledger::Ledger;
 use crate::model::lab::chaos::verdict::{Exchange, History, judge_with_gap};
 use crate::model::lab::chaos::workload::Workload;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::failure::{Failure, fail};
-use crate::paxos::{Decree, leader};
 
 /// Checks the answers against the log of each leader. `exchanges` must have all requests whose commands may be in it.
 pub fn check(

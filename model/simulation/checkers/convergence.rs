@@ -1,10 +1,11 @@
 //! Says what a cluster still lacks after the last fault. Most of that is work for which no client waits.
 
+use synod_paxos::{Command, Instance, Stance, State, leader};
+
 use super::Checkers;
 use super::ledger::Ledger;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::role::Role;
-use crate::paxos::{Command, Instance, Stance, State, leader};
 use crate::status::{HealthState, topic};
 
 /// Describes the first condition of a converged cluster that does not hold yet.

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use stateright::actor::Id;
+use synod_paxos::Instance;
 
 use super::progress::bound;
 use crate::membership::party::Party;
@@ -19,7 +20,6 @@ use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::cluster::watched::Repetition;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::repeatable::Repeatable;
-use crate::paxos::Instance;
 
 /// A message counts as sent again and again from this many times on.
 const MIN_TIMES: u32 = 10;

@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use fastrand::Rng;
 use stateright::actor::{Actor, Out};
+use synod_paxos::{AnyStateMachine, Instance, Snapshot, State};
 
 use super::ledger::Claim;
 use crate::config::ClusterConfig;
@@ -26,7 +27,6 @@ use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::faults::mistakes::damage_journal;
 use crate::model::simulation::random::one_of;
-use crate::paxos::{AnyStateMachine, Instance, Snapshot, State};
 use crate::storage::journal::Journal;
 use crate::storage::journal::disk::{DiskJournal, JournalError};
 

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use synod_paxos::{Ballot, Message};
+
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::links::Noise;
 use crate::model::simulation::cluster::settings::SLOW_SYNC;
 use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::failure::{Failure, fail};
-use crate::paxos::{Ballot, Message};
 
 /// The maximum number of campaigns after the last fault. Several leaders may campaign at the same time, and that may
 /// happen a few times in a row.

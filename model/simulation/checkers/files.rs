@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use synod_paxos::Instance;
+
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::endpoint::{Place, messages_in};
 use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::failure::{Failure, fail};
-use crate::paxos::Instance;
 use crate::storage::snapshots::{
     CHECKPOINT_PREFIX, INCREMENT_PREFIX, KEPT_CHECKPOINTS, PREFIX, Transfer, is_snapshot,
     is_temporary,

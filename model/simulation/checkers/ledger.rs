@@ -5,15 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use synod_paxos::{
+    Answer, AnyStateMachine, ClientId, Command, Decree, Instance, Limits, PAXOS, leader,
+};
+
 use super::store::PlainStore;
 use crate::model::lab::chaos::verdict::{History, PlainLog};
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::past::Past;
 use crate::model::simulation::cluster::watched::Learned;
 use crate::model::simulation::failure::{Failure, fail};
-use crate::paxos::{
-    Answer, AnyStateMachine, ClientId, Command, Decree, Instance, Limits, PAXOS, leader,
-};
 use crate::storage::disk_machine::OnDisk;
 
 /// The most that a leader counts for a decree beside its command, in bytes.

@@ -10,6 +10,7 @@ use std::hash::BuildHasher;
 
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use stateright::actor::Id;
+use synod_paxos::{Instance, Message, State};
 
 use super::trimming::TrimChecker;
 use crate::membership::Stage;
@@ -18,7 +19,6 @@ use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::cluster::watched::Traffic;
 use crate::model::simulation::failure::{Failure, fail};
-use crate::paxos::{Instance, Message, State};
 use crate::wire::me::Me;
 
 #[derive(Debug)]

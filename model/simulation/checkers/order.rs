@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use synod_paxos::{Ballot, RequestId};
+
 use super::steps::StepChecker;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::endpoint::Place;
 use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::failure::{Failure, fail};
-use crate::paxos::{Ballot, RequestId};
 
 #[derive(Debug, Default)]
 pub struct OrderChecker {

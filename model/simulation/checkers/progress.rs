@@ -9,6 +9,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use synod_paxos::Instance;
+
 use super::ledger::Ledger;
 use super::quorums::Quorums;
 use crate::host::disk_latency::ELECTION_SYNCS;
@@ -17,7 +19,6 @@ use crate::model::simulation::cluster::endpoint::Endpoint;
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::member::Standing;
 use crate::model::simulation::failure::{Failure, fail};
-use crate::paxos::Instance;
 
 /// It covers the second for which a primary waits for a silent leader after a panic, and a client's pause before a retry.
 pub const CONSTANT: Duration = Duration::from_secs(2);

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use synod_machine::kv::KvStore;
+use synod_paxos::RequestId;
+
 use super::store::may_write;
-use crate::machine::kv::KvStore;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::endpoint::Place;
 use crate::model::simulation::cluster::keys::tenant_quota;
 use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::failure::{Failure, fail};
-use crate::paxos::RequestId;
 use crate::wire::keys::Quota;
 
 #[derive(Debug)]

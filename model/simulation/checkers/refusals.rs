@@ -1,5 +1,8 @@
 //! Checks that a request ends without an answer only for a reason that is true.
 
+use synod_paxos::limits::MAX_COMMAND;
+use synod_paxos::{Instance, Outcome, Rejected, RequestId, StoreFull, Unknown};
+
 use super::ledger::Ledger;
 use super::store::is_below_prefix;
 use crate::model::simulation::cluster::Cluster;
@@ -7,8 +10,6 @@ use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::machines::Program;
 use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::failure::{Failure, fail};
-use crate::paxos::limits::MAX_COMMAND;
-use crate::paxos::{Instance, Outcome, Rejected, RequestId, StoreFull, Unknown};
 
 /// The most that the store counts for an entry beside its key and its value, in bytes.
 const MAX_ENTRY_OVERHEAD: usize = 256;

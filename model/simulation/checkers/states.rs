@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use synod_paxos::State;
+
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::endpoint::Place;
 use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::failure::{Failure, fail};
-use crate::paxos::State;
 
 /// The least number of turns between two checks. A check takes as long as the log is, so they become ever rarer.
 const MIN_INTERVAL: u64 = 32;

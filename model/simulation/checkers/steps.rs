@@ -8,17 +8,17 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use rustc_hash::FxHashMap;
 use stateright::actor::Id;
-
-use crate::model::paxos::facts::{Fact, Facts};
-use crate::model::paxos::properties::{PROPERTIES, Property, StepSeen};
-use crate::model::paxos::refinement;
-use crate::model::simulation::cluster::past::Past;
-use crate::model::simulation::cluster::watched::Step;
-use crate::model::simulation::failure::{Broken, Failure, fail};
-use crate::paxos::{
+use synod_paxos::{
     AcceptorId, AcceptorSet, Ballot, ClientId, Command, CommandRef, Decree, Epoch, Instance,
     LeaderId, Members, Message, Quorums, RequestId, Vote,
 };
+use synod_systems::facts::{Fact, Facts};
+use synod_systems::properties::{PROPERTIES, Property, StepSeen};
+use synod_systems::refinement;
+
+use crate::model::simulation::cluster::past::Past;
+use crate::model::simulation::cluster::watched::Step;
+use crate::model::simulation::failure::{Broken, Failure, fail};
 
 /// Checks each epoch by itself. The Closes in the log say which epoch must have chosen a decree that a leader applies.
 #[derive(Debug)]
@@ -626,9 +626,9 @@ fn violations(
 #[cfg(test)]
 mod tests {
     use stateright::actor::Id;
+    use synod_paxos::{Batch, Quorums};
 
     use super::*;
-    use crate::paxos::{Batch, Quorums};
 
     fn ballot(round: u32) -> Ballot {
         Ballot { round, leader: LeaderId(0) }

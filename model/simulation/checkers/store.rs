@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_bytes::ByteBuf;
+use synod_machine::batch::{KvCondition, KvExpiry, KvOperation, KvResult};
+use synod_machine::kv::{Bytes, KvCommand, KvReply};
 
-use crate::machine::batch::{KvCondition, KvExpiry, KvOperation, KvResult};
-use crate::machine::kv::{Bytes, KvCommand, KvReply};
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::keys::TENANT_PREFIX;
 
@@ -85,6 +85,7 @@ impl PlainStore {
             KvCondition::Absent => self.get(key).is_none(),
             KvCondition::Present => self.get(key).is_some(),
             KvCondition::Equal(value) => self.get(key).as_ref() == Some(value),
+            _ => false,
         }
     }
 
@@ -131,6 +132,7 @@ impl PlainStore {
                 return self.expire(key, at).map(|()| true);
             }
             KvOperation::Expire { .. } | KvOperation::Start { .. } => return Ok(true),
+            _ => return Err(format!("this checker does not know {operation:?}")),
         };
         Ok(*result == right)
     }

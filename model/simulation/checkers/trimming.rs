@@ -2,11 +2,11 @@
 
 use rustc_hash::FxHashMap;
 use stateright::actor::Id;
+use synod_paxos::{Instance, LeaderId, Roster, leader};
 
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::failure::{Failure, fail};
-use crate::paxos::{Instance, LeaderId, Roster, leader};
 use crate::wire::me::Me;
 
 #[derive(Debug, Default)]

@@ -7,6 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use synod_paxos::limits::MAX_COMMAND;
+use synod_paxos::{Message, RequestId};
+
 use super::ledger::Ledger;
 use crate::model::lab::chaos::verdict::{Exchange, Told};
 use crate::model::simulation::cluster::environment::Time;
@@ -14,8 +17,6 @@ use crate::model::simulation::cluster::processor::Usage;
 use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::cluster::{Cluster, Statistics};
 use crate::model::simulation::failure::{Failure, fail};
-use crate::paxos::limits::MAX_COMMAND;
-use crate::paxos::{Message, RequestId};
 
 /// The work and the bytes may exceed what is needed by this factor. The rate may fall short by it.
 const MAX_WASTE: f64 = 1.25;

@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use fastrand::Rng;
+use synod_paxos::Quorums;
 
 use super::Load;
 use super::rival::Rival;
@@ -23,7 +24,6 @@ use crate::model::simulation::cluster::member::{Member, Software, Standing};
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::random::{millis, one_in, up_to};
-use crate::paxos::Quorums;
 
 /// The time after which the administrator gives a command up, and says it again.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -143,7 +143,7 @@ impl Administrator {
     }
 
     /// Creates an administrator who makes only the changes that a test [orders](Self::order), and no mistake.
-    #[cfg(test)]
+    #[cfg_attr(test, allow(dead_code, reason = "`tests/library` uses it"))]
     pub fn scripted(cluster: &mut Cluster) -> Result<Self, Failure> {
         Ok(Administrator {
             is_scripted: true,
@@ -152,7 +152,7 @@ impl Administrator {
     }
 
     /// Begins this change at once.
-    #[cfg(test)]
+    #[cfg_attr(test, allow(dead_code, reason = "`tests/library` uses it"))]
     pub fn order(&mut self, cluster: &mut Cluster, plan: Plan) {
         self.next = Some(plan);
         self.begins_at = cluster.now();

@@ -12,6 +12,7 @@ use std::task::{Context, Poll, Waker};
 
 use crossbeam_channel::bounded;
 use fastrand::Rng;
+use synod_paxos::{Message, Outcome, RequestId};
 
 use super::blocking::{Call, Progress};
 use super::commands::Commands;
@@ -28,7 +29,6 @@ use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::random::{micros, millis, one_in};
-use crate::paxos::{Message, Outcome, RequestId};
 
 #[derive(Debug)]
 pub struct Application {

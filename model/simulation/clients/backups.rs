@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use fastrand::Rng;
+use synod_paxos::{AnyStateMachine, Instance};
 
 use super::Load;
 use crate::client::backup::{Download, answer, ask};
@@ -24,7 +25,6 @@ use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::random::{one_of, up_to};
-use crate::paxos::{AnyStateMachine, Instance};
 use crate::storage::snapshots::{SnapshotFile, Transfer};
 
 /// The time without progress after which the client gives up a backup.

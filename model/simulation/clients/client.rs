@@ -5,6 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
+use synod_paxos::limits::MAX_COMMAND;
+use synod_paxos::{
+    Asking, ClientId, Handle, Invariants, LeaderId, Outcome, Rejected, RequestId, Session, holds,
+};
 
 use super::commands::Commands;
 use crate::client::RequestName;
@@ -24,10 +28,6 @@ use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::cluster::watched::ActiveRules;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::random::{one_in, up_to};
-use crate::paxos::limits::MAX_COMMAND;
-use crate::paxos::{
-    Asking, ClientId, Handle, Invariants, LeaderId, Outcome, Rejected, RequestId, Session, holds,
-};
 use crate::wire::encode_one;
 use crate::wire::gossip::GossipMessage;
 use crate::wire::me::Me;

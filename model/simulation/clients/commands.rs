@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use fastrand::Rng;
+use synod_machine::batch::{KvCondition, KvOperation};
+use synod_machine::kv::{Bytes, KvCommand};
+use synod_paxos::Answer;
+use synod_paxos::limits::{MAX_COMMAND, MAX_JOINED};
 
 use super::workload::AnyWorkload;
-use crate::machine::batch::{KvCondition, KvOperation};
-use crate::machine::kv::{Bytes, KvCommand};
 use crate::model::lab::chaos::verdict::Exchange;
 use crate::model::lab::chaos::workload::{StoreWorkload, Workload};
 use crate::model::simulation::checkers::store::{is_below_prefix, may_write};
@@ -14,8 +16,6 @@ use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::keys::{Holder, TENANT_PREFIX};
 use crate::model::simulation::cluster::machines::{command_that_panics, read_that_panics};
 use crate::model::simulation::random::one_in;
-use crate::paxos::Answer;
-use crate::paxos::limits::{MAX_COMMAND, MAX_JOINED};
 
 /// The beginning of a get whose length field claims that the key is huge.
 const FALSE_LENGTH: [u8; 10] = [0, 0xfd, 255, 255, 255, 255, 255, 255, 255, 255];

@@ -6,6 +6,9 @@
 use std::sync::Arc;
 
 use fastrand::Rng;
+use synod_paxos::{
+    Ballot, Batch, ClientId, Command, Decree, Instance, LeaderId, Message, RequestId, Vote,
+};
 
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::Cluster;
@@ -14,9 +17,6 @@ use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::Failure;
 use crate::model::simulation::random::{millis, one_in, one_of};
-use crate::paxos::{
-    Ballot, Batch, ClientId, Command, Decree, Instance, LeaderId, Message, RequestId, Vote,
-};
 use crate::wire::me::Me;
 use crate::wire::{HEADER, Header, Kind, encode_one, seal};
 

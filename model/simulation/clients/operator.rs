@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
+use synod_paxos::{Decree, Instance, Outcome};
 
 use super::blocking::{Call, Progress};
 use super::commands::Commands;
@@ -26,7 +27,6 @@ use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::random::millis;
-use crate::paxos::{Decree, Instance, Outcome};
 use crate::status::{HealthState, topic};
 
 /// The time for which a tool waits for an answer.

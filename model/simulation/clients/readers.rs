@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use fastrand::Rng;
+use synod_paxos::Instance;
 
 use crate::host::readers::{Failure as NoView, Order, Wanted};
 use crate::model::simulation::checkers::ledger::Ledger;
@@ -18,7 +19,6 @@ use crate::model::simulation::cluster::member::Standing;
 use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::random::{micros, one_in};
-use crate::paxos::Instance;
 
 #[derive(Debug)]
 pub struct Readers {

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use fastrand::Rng;
+use synod_paxos::Ballot;
 
 use crate::client::census::Census;
 use crate::client::change::{Change, Changing};
@@ -18,7 +19,6 @@ use crate::model::simulation::cluster::links::{MAX_DELAY, Noise};
 use crate::model::simulation::cluster::role::Role;
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::{Failure, fail};
-use crate::paxos::Ballot;
 
 /// A primary has noticed after this time that an acceptor does not answer.
 pub const NOTICE_TIME: Duration = Duration::from_secs(3);

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fastrand::Rng;
+use synod_paxos::{Decree, Instance};
 
 use crate::client::cursor::{Cursor, Seen};
 use crate::client::net::{Inbox, Net};
@@ -23,7 +24,6 @@ use crate::model::simulation::cluster::member::Standing;
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::random::{millis, up_to};
-use crate::paxos::{Decree, Instance};
 use crate::status::{Page, Report, StatusRequest};
 use crate::storage::history_hash::HistoryDigest;
 use crate::storage::snapshots::MOST_HISTORIES;

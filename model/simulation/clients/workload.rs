@@ -2,9 +2,10 @@
 
 use std::fmt;
 
+use synod_paxos::{Answer, AnyStateMachine};
+
 use crate::model::lab::chaos::verdict::Exchange;
 use crate::model::lab::chaos::workload::Workload;
-use crate::paxos::{Answer, AnyStateMachine};
 
 /// A [`Workload`] of any type.
 pub struct AnyWorkload(Box<dyn Object>);

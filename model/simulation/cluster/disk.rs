@@ -458,7 +458,7 @@ impl Disk {
 
     /// Creates a copy of the disk in the state that a power cut leaves behind. The function `keeps` gets the number of
     /// each unsynced part, and decides whether the part survives.
-    pub(crate) fn cut_power(&self, keeps: impl FnMut(usize) -> bool) -> Disk {
+    pub fn cut_power(&self, keeps: impl FnMut(usize) -> bool) -> Disk {
         locked(&self.state).after_power_cut(keeps)
     }
 
@@ -750,35 +750,36 @@ impl Medium for DiskFile {
     }
 }
 
-#[cfg(test)]
+#[cfg_attr(test, allow(dead_code, reason = "`tests/library` uses it"))]
+#[allow(clippy::unwrap_used, reason = "only tests call these")]
 impl Disk {
-    pub(crate) fn calls(&self) -> usize {
+    pub fn calls(&self) -> usize {
         locked(&self.state).calls
     }
 
-    pub(crate) fn change(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) -> Disk {
+    pub fn change(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) -> Disk {
         let disk = self.copy();
         assert!(disk.corrupt(name, change), "there is no {name}");
         disk
     }
 
-    pub(crate) fn add(&self, name: &str, contents: &[u8]) -> Disk {
+    pub fn add(&self, name: &str, contents: &[u8]) -> Disk {
         let mut disk = self.copy();
         disk.replace(name, contents).unwrap();
         disk
     }
 
-    pub(crate) fn without(&self, name: &str) -> Disk {
+    pub fn without(&self, name: &str) -> Disk {
         let mut disk = self.copy();
         disk.remove(name).unwrap();
         disk
     }
 
-    pub(crate) fn segments(&self) -> usize {
+    pub fn segments(&self) -> usize {
         self.files().keys().filter(|name| name.starts_with("journal-")).count()
     }
 
-    pub(crate) fn used(&self, name: &str) -> usize {
+    pub fn used(&self, name: &str) -> usize {
         used(&self.files()[name])
     }
 }

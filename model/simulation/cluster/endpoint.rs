@@ -10,6 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
+use synod_paxos::limits::MAX_DATAGRAM;
+use synod_paxos::{Instance, Invariants};
 
 use super::certificates::SimulatedCertificates;
 use super::environment::VirtualClock;
@@ -25,8 +27,6 @@ use crate::model::simulation::mutants::ShellFault;
 use crate::net::pump::Received;
 use crate::net::quic::{self, Addressee, Quic, Ticket};
 use crate::net::udp::{self, Transport};
-use crate::paxos::limits::MAX_DATAGRAM;
-use crate::paxos::{Instance, Invariants};
 use crate::storage::snapshots::Transfer;
 use crate::wire::authenticator::{Authenticator, room, untagged};
 use crate::wire::datagram::Datagram;

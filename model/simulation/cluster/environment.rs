@@ -8,12 +8,13 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use synod_paxos::Invariants;
+
 use super::disk::Disk;
 use super::machine_folder::MachineFolder;
 use crate::env::folder::{FileSystem, Folder};
 use crate::env::tree::Tree;
 use crate::env::{Clock, Environment, Random};
-use crate::paxos::Invariants;
 
 /// The virtual time since the run began.
 pub type Time = Duration;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use smallvec::SmallVec;
+use synod_paxos::limits::MAX_DATAGRAM;
 
 use super::environment::Time;
 use super::settings::Network;
 use crate::model::simulation::random::{micros, up_to};
-use crate::paxos::limits::MAX_DATAGRAM;
 
 /// The direction from one machine to another. Machines have the numbers of their members.
 pub type Link = (usize, usize);

@@ -10,9 +10,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use synod_paxos::Invariants;
+
 use crate::env::folder::UNFINISHED;
 use crate::env::tree::{TemporaryTree, Tree};
-use crate::paxos::Invariants;
 
 #[derive(Debug)]
 pub struct MachineFolder {

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustc_hash::FxBuildHasher;
+use synod_machine::kv::{KvCommand, KvStore};
+use synod_paxos::limits::{MAX_COMMAND, MAX_JOINED};
+use synod_paxos::machine::AnyView;
+use synod_paxos::{AnyStateMachine, Context, Instance, RestoreError, StateMachine};
 
-use crate::machine::kv::{KvCommand, KvStore};
-use crate::paxos::limits::{MAX_COMMAND, MAX_JOINED};
-use crate::paxos::machine::AnyView;
-use crate::paxos::{AnyStateMachine, Context, Instance, RestoreError, StateMachine};
 use crate::storage::disk_machine::{DiskError, DiskMachine};
 
 /// The state machine that the members of a cluster run.

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use fastrand::Rng;
+use synod_paxos::{AnyStateMachine, leader};
 
 use super::Variant;
 use super::disk::Disk;
@@ -19,7 +20,6 @@ use crate::host::prepared::Prepared;
 use crate::host::stop::Stop;
 use crate::member::{Installation, MemberError, PreparedRole};
 use crate::membership::identity::ClusterIdentity;
-use crate::paxos::{AnyStateMachine, leader};
 use crate::storage::journal::Journal;
 
 /// The folder at which the paths of the configuration begin.

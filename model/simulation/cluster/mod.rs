@@ -39,6 +39,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use rustc_hash::FxBuildHasher;
 use stateright::actor::Id;
+use synod_paxos::{AnyStateMachine, leader};
 
 use self::agenda::{Agenda, Due};
 use self::disk::Disk;
@@ -61,7 +62,6 @@ use crate::env::folder::Folder;
 use crate::model::lab::chaos::plan::File;
 use crate::net::quic::{has_long_header, is_packet};
 use crate::net::udp::shared::take_leaders_frames;
-use crate::paxos::{AnyStateMachine, leader};
 use crate::wire::authenticator::untagged;
 use crate::wire::datagram::Datagram;
 

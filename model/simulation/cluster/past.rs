@@ -6,20 +6,21 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use synod_machine::kv::KvCommand;
+use synod_paxos::learner::Learner;
+use synod_paxos::{
+    AnyStateMachine, Ballot, ClientId, Command, Decree, Instance, LeaderId, Record, RequestId,
+    Retention, Snapshot, Vote,
+};
+
 use super::disk::Disk;
 use super::environment::{Disks, VirtualClock, environment};
 use super::settings::Settings;
 use crate::config::ClusterConfig;
 use crate::env::Clock;
-use crate::machine::kv::KvCommand;
 use crate::membership::identity::StateDigest;
 use crate::membership::party::Party;
 use crate::model::lab::chaos::verdict::{Exchange, Told};
-use crate::paxos::learner::Learner;
-use crate::paxos::{
-    AnyStateMachine, Ballot, ClientId, Command, Decree, Instance, LeaderId, Record, RequestId,
-    Retention, Snapshot, Vote,
-};
 use crate::storage::history_hash::Chain;
 use crate::storage::snapshots::{SnapshotDir, SnapshotFile, Stored};
 

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use synod_paxos::budget::{Budget, Work};
+
 use super::endpoint::Endpoint;
 use super::environment::{Ticker, VirtualClock};
 use super::watched::Watched;
@@ -12,7 +14,6 @@ use crate::host::actor::HostedActor;
 use crate::host::keep_alive::KeepAlive;
 use crate::membership::party::Party;
 use crate::model::simulation::mutants::ShellFault;
-use crate::paxos::budget::{Budget, Work};
 
 /// This many reads take as long as one command.
 const READS_PER_COMMAND: u64 = 10;

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stateright::actor::Id;
+use synod_paxos::{Invariants, Node, Record, Saving, State, leader};
 
 use super::disk::Disk;
 use super::endpoint::{Endpoint, Place};
@@ -26,7 +27,6 @@ use crate::model::simulation::mutants::ShellFault;
 use crate::net::local::LocalLink;
 use crate::net::pump::Queue;
 use crate::net::pump::door::GLANCE;
-use crate::paxos::{Invariants, Node, Record, Saving, State, leader};
 use crate::storage::journal::disk::DiskJournal;
 use crate::storage::journal::{Journal, JournalStats};
 use crate::storage::recording::{MOST, Recorder};
@@ -126,7 +126,7 @@ impl Role {
             || settings.program.can_be_copied() && !settings.buggify.has(Site::ShortSlices);
         let mut role = actor.role().clone();
         if settings.is_patient
-            && let crate::paxos::Role::Leader(leader) = &mut role
+            && let synod_paxos::Role::Leader(leader) = &mut role
         {
             Arc::make_mut(&mut leader.setup).limits.patience = u32::MAX;
         }

@@ -3,6 +3,8 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+use synod_paxos::{AcceptorId, AcceptorSet, Limits, Quorums};
+
 use super::environment::Time;
 use super::machines::Program;
 use crate::config::sample::TOLERANT_TIMING;
@@ -11,7 +13,6 @@ use crate::member::run::QUEUE;
 use crate::membership::identity::ClusterId;
 use crate::model::lab::chaos::plan::{File, FileMember};
 use crate::net::quic::FIRST_VERSION;
-use crate::paxos::{AcceptorId, AcceptorSet, Limits, Quorums};
 use crate::storage::journal::segment::SMALLEST_SEGMENT;
 
 /// A disk is slow if a sync takes longer than this.

@@ -1,6 +1,6 @@
 //! A few numbers of a role's state. Two summaries show what a turn has done.
 
-use crate::paxos::{Ballot, Instance, Stance, State};
+use synod_paxos::{Ballot, Instance, Stance, State};
 
 /// The fields that belong to the other kind of role are 0.
 #[derive(Clone, Copy, Debug, Default)]

@@ -4,10 +4,11 @@ use std::fmt;
 use std::ops::Range;
 
 use stateright::actor::Command as Effect;
+use synod_checker::story::Picture;
+use synod_paxos::{Instance, Message, Record, State, Storage, Timer};
+use synod_systems::explorer::picture;
 
 use crate::membership::party::Party;
-use crate::model::checker::story::Picture;
-use crate::paxos::{Instance, Message, Record, State, Storage, Timer};
 
 /// A story shows its own instance, and this number of neighbouring instances on each side.
 const BESIDE: u64 = 2;
@@ -69,7 +70,7 @@ impl TracedStep {
             }
         }
         let after = match level {
-            TraceLevel::Story(at) => Some(Picture::of_state(state, &shown_around(at))),
+            TraceLevel::Story(at) => Some(picture::of_state(state, &shown_around(at))),
             TraceLevel::Nothing | TraceLevel::Words(_) => None,
         };
         TracedStep { cause, saved, sent, after }

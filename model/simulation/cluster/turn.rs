@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use stateright::actor::Id;
+use synod_paxos::Invariants;
 
 use super::agenda::Due;
 use super::disk::Copies;
@@ -18,7 +19,6 @@ use crate::host::keep_alive::MAX_BUSY;
 use crate::host::stop::Stop;
 use crate::model::simulation::mutants::ShellFault;
 use crate::net::pump::Turn as _;
-use crate::paxos::Invariants;
 use crate::wire::authenticator::untagged;
 use crate::wire::datagram::Datagram;
 use crate::wire::{Kind, open};

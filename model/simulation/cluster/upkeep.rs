@@ -2,10 +2,10 @@
 //! passes, however few requests are done.
 
 use serde::Serialize;
+use synod_base::codec;
+use synod_paxos::{Block, Decree, Message};
 
 use super::endpoint::{Sent, messages_in};
-use crate::codec;
-use crate::paxos::{Block, Decree, Message};
 
 /// Returns how many bytes of a frame are upkeep. Its header and its tag count only if it has nothing else.
 pub(super) fn bytes_in(sent: &Sent) -> usize {
@@ -54,8 +54,9 @@ fn encoded_size(value: &impl Serialize) -> usize {
 mod tests {
     use std::time::Duration;
 
+    use synod_paxos::{Ballot, Batch, Command, Instance};
+
     use super::*;
-    use crate::paxos::{Ballot, Batch, Command, Instance};
     use crate::wire::{BUNDLE, Frame, Header};
 
     const BALLOT: Ballot = Ballot::NONE;

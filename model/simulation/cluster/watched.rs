@@ -9,6 +9,11 @@ use std::time::Duration;
 
 use rustc_hash::FxBuildHasher;
 use stateright::actor::{Actor, Command as Effect, Id, Out};
+use synod_paxos::budget::Budget;
+use synod_paxos::{
+    Ballot, Checks, Command, CommandRef, Decree, Instance, Invariants, Message, Node, PAXOS,
+    Record, Rulebook, Rules, Setup, State, Storage, Timer, Vote,
+};
 
 use super::endpoint::{Sent, messages_in};
 use super::processor::Processor;
@@ -17,11 +22,6 @@ use crate::host::actor::HostedActor;
 use crate::membership::party::Party;
 use crate::model::simulation::mutants::ShellFault;
 use crate::model::simulation::repeatable::Repeatable;
-use crate::paxos::budget::Budget;
-use crate::paxos::{
-    Ballot, Checks, Command, CommandRef, Decree, Instance, Invariants, Message, Node, PAXOS,
-    Record, Rulebook, Rules, Setup, State, Storage, Timer, Vote,
-};
 use crate::wire::reference::Reference;
 
 /// The rules of the protocol, which are chosen when a run begins: the rules of Paxos, or the rules of a mutant.

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use synod_paxos::Message;
+
 use crate::model::lab::chaos::plan::Mistake;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::disk::Flakiness;
@@ -10,7 +12,6 @@ use crate::model::simulation::cluster::endpoint::messages_in;
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::links::{Link, Noise};
 use crate::model::simulation::cluster::turn::Turn;
-use crate::paxos::Message;
 use crate::storage::snapshots::Transfer;
 use crate::wire::Kind;
 

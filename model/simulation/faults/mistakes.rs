@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
+use synod_paxos::AnyStateMachine;
 
 use crate::config::ClusterConfig;
 use crate::env::folder::Folder;
@@ -14,7 +15,6 @@ use crate::model::simulation::cluster::member::{Member, Standing, StartOptions};
 use crate::model::simulation::cluster::role::Role;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::mutants::ShellFault;
-use crate::paxos::AnyStateMachine;
 use crate::storage::journal::identity::{IDENTITY, segment_name};
 use crate::storage::journal::segment::{oldest_needed, used};
 

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use fastrand::Rng;
+use synod_machine::kv::MAX_ENTRY;
+use synod_paxos::Limits;
 
 use super::{Application, Theme};
 use crate::env::buggify::{Buggify, Site};
-use crate::machine::kv::MAX_ENTRY;
 use crate::model::lab::chaos::workload::Workload;
 use crate::model::simulation::clients::Load;
 use crate::model::simulation::clients::client::Pace;
@@ -15,7 +16,6 @@ use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::machines::{Features, Program};
 use crate::model::simulation::cluster::settings::{SLOW_SYNC, Settings};
 use crate::model::simulation::random::{magnitude, micros, one_in, one_of};
-use crate::paxos::Limits;
 
 /// The time for which most clients wait for an answer while there are faults.
 pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use fastrand::Rng;
+use synod_paxos::Limits;
+use synod_paxos::limits::MAX_REPLY;
 
 use super::Theme;
 use crate::member::run::QUEUE;
@@ -11,8 +13,6 @@ use crate::model::simulation::clients::Load;
 use crate::model::simulation::cluster::links::Noise;
 use crate::model::simulation::cluster::settings::{Machine, Network, SLOW_SYNC, Settings, Timing};
 use crate::model::simulation::random::{magnitude, micros, one_in, one_of, up_to};
-use crate::paxos::Limits;
-use crate::paxos::limits::MAX_REPLY;
 use crate::storage::journal::segment::{SEGMENT, SMALLEST_SEGMENT};
 
 /// The longest sync of a fast disk and of a slow one, in microseconds.

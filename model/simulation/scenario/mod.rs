@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
+use synod_paxos::Limits;
 
 use self::coincidence::Coincidence;
 use super::checkers::Expectations;
@@ -29,7 +30,6 @@ use super::cluster::settings::{SLOW_SYNC, Settings, Timing};
 use super::faults::fault::{Fault, Planned};
 use super::random::one_in;
 use crate::env::buggify::Buggify;
-use crate::paxos::Limits;
 
 #[derive(Clone, Debug)]
 pub struct Scenario {

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use fastrand::Rng;
+use synod_paxos::Limits;
 
 use super::timeline::REST;
 use crate::env::buggify::{Buggify, Site};
@@ -14,7 +15,6 @@ use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::machines::Program;
 use crate::model::simulation::cluster::settings::Settings;
 use crate::model::simulation::random::{magnitude, micros, millis, one_of};
-use crate::paxos::Limits;
 
 /// A surge begins after the first rest of a run, and lasts about this long.
 const LENGTH: Duration = Duration::from_secs(7);

@@ -3,12 +3,13 @@
 //! The tool only tells the primary when to ask. So that clients wait for no more than one campaign, it does so once the
 //! successor has caught up. If another leader wins all the same, the tool asks that one.
 
+use synod_base::text::unknown;
+use synod_paxos::LeaderId;
+
 use super::ChangeError::{self, Invalid, Refused};
 use super::{Changing, Next, SURVEY};
 use crate::client::census::Census;
 use crate::membership::MemberRole;
-use crate::paxos::LeaderId;
-use crate::text::unknown;
 
 /// Whether a leader has all that the primary had a round ago.
 pub(super) fn has_caught_up(leader: &MemberRole, census: &Census) -> bool {

@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use synod_paxos::{Handle, Invariants, holds};
+
 use super::SessionKey;
 use crate::env::recent::Recent;
-use crate::paxos::{Handle, Invariants, holds};
 
 /// A request is fresh until it has waited for this part of its timeout.
 const FRESH_PART: u32 = 8;

@@ -19,11 +19,11 @@ use std::collections::hash_map::Entry;
 use std::time::{Duration, Instant};
 
 use ahash::AHashMap;
+use synod_paxos::{Command, Invariants, LeaderId, RequestId, holds};
 
 use super::backlog::NewRequest;
 use super::window::Window;
 use super::{SessionKey, Wait};
-use crate::paxos::{Command, Invariants, LeaderId, RequestId, holds};
 use crate::wire::receipt::Receipt;
 
 /// A request counts as its payload plus this many bytes.

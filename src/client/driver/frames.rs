@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use synod_paxos::{LeaderId, Message};
+
 use super::SessionKey;
 use crate::client::net::{Net, SendResult};
 use crate::env::buggify::Site;
 use crate::membership::party::Party;
-use crate::paxos::{LeaderId, Message};
 use crate::status::StatusRequest;
 use crate::wire::{Frame, Header, Width, WireError, encode_one};
 

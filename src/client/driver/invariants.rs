@@ -1,10 +1,11 @@
 //! What holds between two calls of a driver. The simulator checks it after each turn of a client.
 
+use synod_paxos::{Asking, Handle, Invariants, holds};
+
 use super::{Driven, Driver, SessionKey, Timers, Wait};
-use crate::paxos::{Asking, Handle, Invariants, holds};
 
 impl Driver {
-    pub(crate) fn invariants(&self) -> Invariants {
+    pub fn invariants(&self) -> Invariants {
         let Asking { sends, settled, named, retry, .. } = &self.asking;
         let is_done = sends.is_empty() && settled.is_empty() && named.is_empty() && retry.is_none();
         holds(is_done, "what a session has asked for is left undone")?;

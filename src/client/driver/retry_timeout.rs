@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::paxos::{Invariants, holds};
+use synod_paxos::{Invariants, holds};
 
 /// The maximum time between two retries, as a multiple of the minimum.
 const LONGEST_RETRY: u64 = 20;

@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::paxos::limits::WINDOW_BYTES;
+use synod_paxos::limits::WINDOW_BYTES;
 
 /// The first window, in bytes. It is about what a socket's default buffer holds.
 const INITIAL_BYTES: usize = 256 << 10;

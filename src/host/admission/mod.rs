@@ -93,6 +93,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use synod_paxos::{DiskId, Invariants, holds};
+
 use self::rule::Rule;
 use super::handshake::Handshake;
 use super::outbox::{Outbox, Parcel};
@@ -102,7 +104,6 @@ use crate::advice::{Remedy, advice};
 use crate::env::rate_limit::RateLimit;
 use crate::membership::party::Party;
 use crate::membership::{MemberRole, Membership, Stage};
-use crate::paxos::{DiskId, Invariants, holds};
 use crate::storage::journal::identity::JournalId;
 use crate::storage::journal::peers::{LAG, Peers, Remembered};
 use crate::wire::Header;

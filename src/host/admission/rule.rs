@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 
+use synod_paxos::DiskId;
+
 use crate::membership::party::Party;
 use crate::membership::{MemberRole, Membership};
-use crate::paxos::DiskId;
 
 /// Which peers must confirm that a starting role's journal is up to date before the role may take part in Paxos.
 #[derive(Clone, Debug)]

@@ -11,17 +11,17 @@ use std::hash::{Hash, Hasher};
 use std::sync::LazyLock;
 
 use stateright::actor::{Actor, Id, Out, model_timeout};
+use synod_checker::engine::observe::{Judged, Observer};
+use synod_checker::engine::universe::{Faults, Universe};
+use synod_paxos::AcceptorId;
 
 use super::tests::admit;
 use super::*;
+use crate::fixtures::common::identity_of;
+use crate::fixtures::exhausted::exhaust;
 use crate::membership::identity::ClusterIdentity;
-use crate::model::checker::engine::observe::{Judged, Observer};
-use crate::model::checker::engine::universe::{Faults, Universe};
 use crate::model::simulation::cluster::disk::Disk;
-use crate::paxos::AcceptorId;
 use crate::storage::journal::identity::Label;
-use crate::tests::common::identity_of;
-use crate::tests::hosted::exhaust;
 
 /// The model's clock, which never advances. Instead, the checker fires each timer at any point.
 static NOW: LazyLock<Instant> = LazyLock::new(Instant::now);

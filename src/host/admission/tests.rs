@@ -2,18 +2,19 @@
 //! handshakes from role to role. A journal is represented only by its id and its entry count.
 
 use std::assert_matches;
+use std::path::PathBuf;
+
+use proptest::prelude::*;
+use synod_paxos::{AcceptorId, LeaderId};
 
 use super::*;
 use crate::compat::HostError;
 use crate::env::folder::Directory;
 use crate::env::{Random, SystemRandom};
+use crate::fixtures::common::Temporary;
 use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
-use crate::paxos::{AcceptorId, LeaderId};
 use crate::storage::journal::identity::Label;
-use crate::tests::common::Temporary;
 use crate::wire::{Header, encode_one, open};
-use proptest::prelude::*;
-use std::path::PathBuf;
 
 /// Returns a cluster with this many members, each with a leader and an acceptor.
 fn cluster(members: usize) -> ClusterIdentity {
@@ -560,7 +561,7 @@ proptest! {
         let bytes = encode_one(Header::NOBODYS, &handshake).unwrap();
         let opened = open(&bytes).unwrap();
         prop_assert_eq!(opened.message::<Handshake>().unwrap(), handshake);
-        prop_assert!(opened.messages::<crate::paxos::Message>().is_err());
+        prop_assert!(opened.messages::<synod_paxos::Message>().is_err());
     }
 }
 

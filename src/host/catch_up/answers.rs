@@ -2,7 +2,7 @@
 //!
 //! The peer requests a range of the log with a `CatchUp` message. The **answer** is a few **pages**: `Chosen` messages,
 //! each with consecutive entries. If the answer covers only part of the range, its last page says what is left. So the
-//! sender knows the peer's next request, and fires the timer [`SendAhead`](crate::paxos::Timer::SendAhead) to make the
+//! sender knows the peer's next request, and fires the timer [`SendAhead`](synod_paxos::Timer::SendAhead) to make the
 //! protocol answer it in advance. When that request arrives, it is dropped. It serves only as a sign that an earlier
 //! answer has reached the peer.
 //!
@@ -14,13 +14,13 @@ use std::ops::Range;
 use std::time::Instant;
 
 use stateright::actor::Id;
+use synod_paxos::limits::ANSWERS_UNDER_WAY;
+use synod_paxos::spans::span;
+use synod_paxos::{Instance, Invariants, LeaderId, Message, holds};
 
 use crate::host::underway::Underway;
 use crate::host::view::View;
 use crate::membership::party::Party;
-use crate::paxos::limits::ANSWERS_UNDER_WAY;
-use crate::paxos::spans::span;
-use crate::paxos::{Instance, Invariants, LeaderId, Message, holds};
 use crate::read_ahead::ReadAhead;
 
 #[derive(Debug, Default)]

@@ -12,10 +12,10 @@
 use std::collections::BTreeMap;
 
 use stateright::actor::Id;
+use synod_paxos::limits::{ANSWERS_UNDER_WAY, MAX_DATAGRAM};
+use synod_paxos::{Instance, Invariants, Message, holds};
 
 use crate::host::view::View;
-use crate::paxos::limits::{ANSWERS_UNDER_WAY, MAX_DATAGRAM};
-use crate::paxos::{Instance, Invariants, Message, holds};
 
 /// Each page counts as at least this many bytes, so that the limit on bytes also limits the number of pages.
 const MIN_PAGE_BYTES: usize = 256;

@@ -31,6 +31,9 @@ use std::time::{Duration, Instant};
 
 use ahash::{AHashMap, AHashSet};
 use stateright::actor::Id;
+use synod_paxos::limits::MOST_READS;
+use synod_paxos::log_time::LEASE_TIME;
+use synod_paxos::{CommandRef, Instance, Invariants, RequestId, Timer};
 
 use self::forecast::Forecast;
 pub use self::quota::within_quota;
@@ -43,9 +46,6 @@ use super::view::View;
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::membership::party::Party;
 use crate::net::shares::Amount;
-use crate::paxos::limits::MOST_READS;
-use crate::paxos::log_time::LEASE_TIME;
-use crate::paxos::{CommandRef, Instance, Invariants, RequestId, Timer};
 use crate::wire::keys::Quota;
 use crate::wire::receipt::Receipt;
 

@@ -6,11 +6,11 @@
 use std::borrow::Cow;
 
 use stateright::actor::Id;
+use synod_machine::kv::KvStore;
+use synod_paxos::{CommandRef, Message, Refusal, StoreFull, leader};
 
 use crate::host::outbox::Outbox;
 use crate::host::view::View;
-use crate::machine::kv::KvStore;
-use crate::paxos::{CommandRef, Message, Refusal, StoreFull, leader};
 use crate::wire::keys::Quota;
 
 /// Returns the requests that the client's quota allows, and sends the client a refusal for each other request.

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use ahash::AHashMap;
 use stateright::actor::Id;
+use synod_paxos::limits::PENDING_BYTES;
+use synod_paxos::{Command, CommandRef, Invariants, RequestId, holds};
 
 use super::Sender;
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::net::shares::{Amount, FairQueue};
-use crate::paxos::limits::PENDING_BYTES;
-use crate::paxos::{Command, CommandRef, Invariants, RequestId, holds};
 use crate::wire::keys::Quota;
 
 /// The maximum number of queued requests. A single client can have half as many.

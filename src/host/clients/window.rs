@@ -7,10 +7,11 @@
 
 use std::time::{Duration, Instant};
 
+use synod_paxos::limits::WINDOW_BYTES;
+use synod_paxos::{Invariants, holds};
+
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::recent::Recent;
-use crate::paxos::limits::WINDOW_BYTES;
-use crate::paxos::{Invariants, holds};
 
 /// The initial and the lowest limit on the bytes of requests in flight.
 const MIN_BYTES: Limit = Limit::new(512 << 10, Site::SmallByteWindow, 256);

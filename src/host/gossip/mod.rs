@@ -37,6 +37,11 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use synod_paxos::{
+    AcceptorId, AnyStateMachine, Command, DiskId, Epoch, Invariants, LeaderId, Stance, State,
+    Timer, holds,
+};
+
 use self::trials::Trials;
 use super::outbox::{Input, Outbox, Parcel};
 use super::stop::Stop;
@@ -47,10 +52,6 @@ use crate::env::rate_limit::RateLimit;
 use crate::membership::names::Names;
 use crate::membership::party::Party;
 use crate::membership::{MemberRole, Membership, Stage};
-use crate::paxos::{
-    AcceptorId, AnyStateMachine, Command, DiskId, Epoch, Invariants, LeaderId, Stance, State,
-    Timer, holds,
-};
 use crate::storage::epoch;
 use crate::wire::gossip::GossipMessage;
 use crate::wire::me::Me;

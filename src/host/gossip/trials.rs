@@ -6,9 +6,10 @@
 
 use std::time::{Duration, Instant};
 
+use synod_paxos::{Invariants, holds};
+
 use crate::bounded::BoundedQueue;
 use crate::membership::party::Party;
-use crate::paxos::{Invariants, holds};
 
 /// How long one preflight check (of the addresses of a new member) runs before another may replace it. Two concurrent
 /// checks thus take turns.
@@ -119,8 +120,9 @@ impl Trials {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::LeaderId;
+
     use super::*;
-    use crate::paxos::LeaderId;
 
     #[test]
     fn two_tools_take_turns_and_a_tool_that_is_gone_is_forgotten() {

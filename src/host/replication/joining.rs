@@ -4,9 +4,10 @@
 //! A batch holds consecutive log entries. The protocol treats a batch like one message for each entry, so merging
 //! batches does not change their meaning.
 
+use synod_paxos::{Batch, Block};
+
 use crate::bounded::{BoundedQueue, Measure};
 use crate::env::buggify::{Buggify, Limit, Site};
-use crate::paxos::{Batch, Block};
 
 /// The maximum size of a merged batch, in bytes. It is about the size of the largest batch of new commands that the
 /// primary (Raft's leader) sends to another machine.
@@ -58,9 +59,9 @@ pub fn join(
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use synod_paxos::{Ballot, Command, Decree, Instance, LeaderId};
 
     use super::*;
-    use crate::paxos::{Ballot, Command, Decree, Instance, LeaderId};
 
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]

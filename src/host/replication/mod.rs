@@ -26,6 +26,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
+use synod_paxos::limits::PAGE;
+use synod_paxos::{Batch, Invariants, Message, State, holds};
 
 use self::references::{References, Route};
 use self::shared::Shared;
@@ -35,8 +37,6 @@ use super::underway::Underway;
 use super::view::View;
 use crate::env::buggify::Buggify;
 use crate::membership::party::Party;
-use crate::paxos::limits::PAGE;
-use crate::paxos::{Batch, Invariants, Message, State, holds};
 use crate::wire::me::Me;
 use crate::wire::reference::Reference;
 

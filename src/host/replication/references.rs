@@ -23,6 +23,9 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use stateright::actor::Id;
+use synod_paxos::limits::{MAX_DATAGRAM, WINDOW_BYTES};
+use synod_paxos::spans::{Spans, span};
+use synod_paxos::{Ballot, Batch, Block, Instance, Invariants, Message, holds, leader};
 
 use super::joining::{WaitingBatches, join};
 use super::shared::Shared;
@@ -30,9 +33,6 @@ use crate::bounded::BoundedQueue;
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::membership::MemberRole;
 use crate::membership::party::Party;
-use crate::paxos::limits::{MAX_DATAGRAM, WINDOW_BYTES};
-use crate::paxos::spans::{Spans, span};
-use crate::paxos::{Ballot, Batch, Block, Instance, Invariants, Message, holds, leader};
 use crate::wire::me::Me;
 use crate::wire::reference::Reference;
 
@@ -389,9 +389,10 @@ mod tests {
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
+    use synod_paxos::{AcceptorId, Command, Decree, LeaderId};
+
     use super::*;
-    use crate::paxos::{AcceptorId, Command, Decree, LeaderId};
-    use crate::tests::common::identity_of;
+    use crate::fixtures::common::identity_of;
 
     const LEADERS: [Party; 2] = [Party::Leader(LeaderId(0)), Party::Leader(LeaderId(1))];
     const ACCEPTORS: [Party; 2] = [Party::Acceptor(AcceptorId(0)), Party::Acceptor(AcceptorId(1))];

@@ -4,13 +4,14 @@
 //!
 //! A host uses this state to change incoming protocol messages in two ways. It puts the log entries back into messages
 //! that were [sent without them](super::references). And it [lowers trim points](Common::hold_back), which tell an
-//! acceptor how much of its log to delete. The models in `tests/library/hosted` check both changes with this same code.
+//! acceptor how much of its log to delete. The models in `tests/library/references.rs` check both changes with this same code.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use synod_paxos::limits::LOG_SLACK;
+use synod_paxos::{Instance, Message, acceptor};
+
 use super::references::Proposals;
-use crate::paxos::limits::LOG_SLACK;
-use crate::paxos::{Instance, Message, acceptor};
 
 /// An acceptor normally keeps its log entries until its own member has a snapshot that covers them. Once the entries
 /// exceed this many bytes, the acceptor deletes old ones without waiting for that snapshot.

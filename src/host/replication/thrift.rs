@@ -16,11 +16,11 @@
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
+use synod_paxos::{Ballot, Instance, Invariants, Message, holds};
 
 use super::joining::{WaitingBatches, join};
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::earlier;
-use crate::paxos::{Ballot, Instance, Invariants, Message, holds};
 use crate::wire::me::Me;
 
 /// The longest time by which a message to an acceptor outside the fastest quorum is delayed.
@@ -300,11 +300,12 @@ impl Thrift {
 mod tests {
     use std::sync::Arc;
 
+    use synod_paxos::Batch;
+    use synod_paxos::{AcceptorId, Command, Decree, LeaderId};
+
     use super::*;
+    use crate::fixtures::common::identity_of;
     use crate::membership::party::Party;
-    use crate::paxos::Batch;
-    use crate::paxos::{AcceptorId, Command, Decree, LeaderId};
-    use crate::tests::common::identity_of;
 
     const BALLOT: Ballot = Ballot { round: 1, leader: LeaderId(1) };
 

@@ -4,7 +4,7 @@
 //!
 //! The protocol has no clock, so the host creates these commands and gives them to the leader:
 //!
-//! - A [**tick**](crate::paxos::log_time) writes the [cluster's time](steady) into the log. While keys have timers,
+//! - A [**tick**](synod_paxos::log_time) writes the [cluster's time](steady) into the log. While keys have timers,
 //!   some ticks also carry a **stamp** with [the time of these timers](timer_clock).
 //! - A [**due command**](crate::StateMachine::due) is one that the state machine asks for at a
 //!   certain time, for example to expire keys.
@@ -20,6 +20,11 @@ mod timer_clock;
 use std::time::Duration;
 
 use stateright::actor::Id;
+use synod_paxos::limits::MAX_COMMAND;
+use synod_paxos::log_time::{RESOLUTION, tick_interval};
+use synod_paxos::machine::LEAST_DUE;
+use synod_paxos::machine::timer_lag::with_timer_lag;
+use synod_paxos::{Command, Instance, Invariants, RequestId, Stance, Timer, holds};
 
 use self::clock_file::ClockFile;
 use self::rollout::Rollout;
@@ -31,11 +36,6 @@ use crate::env::Environment;
 use crate::env::rate_limit::RateLimit;
 use crate::membership::names::Names;
 use crate::membership::party::Party;
-use crate::paxos::limits::MAX_COMMAND;
-use crate::paxos::log_time::{RESOLUTION, tick_interval};
-use crate::paxos::machine::LEAST_DUE;
-use crate::paxos::machine::timer_lag::with_timer_lag;
-use crate::paxos::{Command, Instance, Invariants, RequestId, Stance, Timer, holds};
 use crate::status::{ClockConcerns, Clocks, Report, StatusRequest, offset_in_words};
 
 /// To find out whether the state machine has any deadline at all, such as a key that will expire, the primary asks

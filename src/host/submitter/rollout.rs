@@ -10,10 +10,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use synod_paxos::{Command, Stance};
+
 use crate::host::outbox::{Input, Outbox, Parcel};
 use crate::host::view::View;
 use crate::membership::party::Party;
-use crate::paxos::{Command, Stance};
 use crate::status::StatusRequest;
 
 /// The interval at which a member asks its peers which versions of the state machine they have.

@@ -304,8 +304,9 @@ impl SteadyClock {
 
 #[cfg(test)]
 mod tests {
+    use synod_paxos::LeaderId;
+
     use super::*;
-    use crate::paxos::LeaderId;
 
     #[test]
     fn a_new_primary_whose_time_has_jumped_does_not_take_the_old_time_from_a_follower() {

@@ -9,9 +9,10 @@
 
 use std::time::{Duration, Instant};
 
+use synod_paxos::Ballot;
+use synod_paxos::log_time::Stamp;
+
 use crate::host::view::View;
-use crate::paxos::Ballot;
-use crate::paxos::log_time::Stamp;
 
 /// The time between two stamps. A restart of all leaders extends a timer by at most this time, and by the outage.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -9,12 +9,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use stateright::actor::Id;
+use synod_paxos::{Ballot, Instance, Invariants, Message, Refusal, holds};
 
 use crate::env::histogram::Histogram;
 use crate::host::outbox::Tally;
 use crate::host::view::View;
 use crate::membership::party::Party;
-use crate::paxos::{Ballot, Instance, Invariants, Message, Refusal, holds};
 use crate::status::{Noticed, RoleStatus, Work};
 
 /// The slot in which a host stores its latest metrics for another thread; `None` until it first does.

@@ -14,6 +14,7 @@ mod state_size;
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
+use synod_paxos::{Invariants, Message, Panic, Timer};
 
 use self::disk_watch::DiskWatch;
 use self::drops::Drops;
@@ -31,7 +32,6 @@ use crate::env::rate_limit::RateLimit;
 use crate::membership::MemberRole;
 use crate::membership::party::Party;
 use crate::net::udp::Network;
-use crate::paxos::{Invariants, Message, Panic, Timer};
 use crate::status::{Noticed, RoleFinding, RoleStatus, StoreStatus};
 use crate::storage::journal::JournalStats;
 

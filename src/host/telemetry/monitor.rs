@@ -6,13 +6,14 @@
 
 use std::time::Instant;
 
+use synod_paxos::leader::State;
+use synod_paxos::{Ballot, Instance, Invariants, LeaderId, Message, Stance, holds};
+
 use crate::env::rate_limit::RateLimit;
 use crate::host::silence::{Change, Silence};
 use crate::membership::Membership;
 use crate::membership::names::Names;
 use crate::membership::party::Party;
-use crate::paxos::leader::State;
-use crate::paxos::{Ballot, Instance, Invariants, LeaderId, Message, Stance, holds};
 use crate::wire::me::Me;
 
 /// A follower logs that it is catching up once it is more than this many log entries behind the primary.
@@ -268,9 +269,10 @@ fn suspects_in_words(silence: &Silence) -> String {
 mod tests {
     use std::time::Duration;
 
+    use synod_paxos::AcceptorId;
+
     use super::*;
-    use crate::paxos::AcceptorId;
-    use crate::tests::common::identity_of;
+    use crate::fixtures::common::identity_of;
 
     const PREPARE: Message = Message::Prepare { ballot: Ballot::NONE, from: Instance(0), pages: 1 };
 

@@ -10,8 +10,9 @@
 
 use std::time::{Duration, Instant};
 
+use synod_paxos::{Instance, State, leader};
+
 use crate::host::view::View;
-use crate::paxos::{Instance, State, leader};
 use crate::status::{HealthState, RoleFinding, topic};
 
 /// A role is reported as stuck after this time without progress, or after five election timeouts if

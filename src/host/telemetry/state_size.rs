@@ -6,10 +6,11 @@
 
 use std::time::{Duration, Instant};
 
+use synod_base::text::grouped;
+
 use crate::host::view::View;
 use crate::status::{HealthState, RoleFinding, topic};
 use crate::storage::disk_machine::OnDisk;
-use crate::text::grouped;
 
 /// How long the state machine's size on disk is cached. Measuring is costly: it asks the file system about every file
 /// of the state machine.

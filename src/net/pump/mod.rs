@@ -16,7 +16,7 @@
 //! **Architecture invariant: only one thread at a time runs the actor.** If a thread of the pump ends, for whatever
 //! reason, the others stop too.
 //!
-//! The pump is generic over [`Threads`], so that `proofs/pump` can run the same code under loom.
+//! The pump is generic over [`Threads`], so that `tests/pump` can run the same code under loom.
 
 pub mod door;
 mod mailbox;

@@ -3,9 +3,10 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
+use synod_paxos::Invariants;
+use synod_paxos::limits::MAX_DATAGRAM;
+
 use crate::net::shares::{Amount, Shares};
-use crate::paxos::Invariants;
-use crate::paxos::limits::MAX_DATAGRAM;
 use crate::wire::datagram::{BATCH_BYTES, Datagram};
 
 /// The maximum number of datagrams in a turn. Each turn costs a disk sync, so large turns help if the disk is slow.

@@ -4,8 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use synod_paxos::limits::MAX_DATAGRAM;
+
 use super::queue::has_room;
-use crate::paxos::limits::MAX_DATAGRAM;
 use crate::wire::datagram::Datagram;
 
 /// The result of a call of [`Source::receive`].

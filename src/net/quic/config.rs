@@ -10,10 +10,10 @@ use quinn_proto::{
     AckFrequencyConfig, Endpoint, EndpointConfig, MtuDiscoveryConfig, ServerConfig,
     TransportConfig, VarInt,
 };
+use synod_paxos::limits::MAX_DATAGRAM;
 
 use super::crypto::Identities;
 use super::ids::{ConnectionIds, ResetKey};
-use crate::paxos::limits::MAX_DATAGRAM;
 use crate::wire::keys::Keyring;
 
 /// QUIC needs datagrams of at least this many bytes (RFC 9000, section 14).

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quinn_proto::{ConnectionError, ConnectionId, Dir, Event, TransportErrorCode, VarInt};
+use synod_paxos::Invariants;
 
 use super::Output;
 use super::acknowledgements::{Acknowledge, NewPackets, Progress};
@@ -14,7 +15,6 @@ use super::crypto::Identities;
 use super::queue::SendQueue;
 use super::streams::{Streams, holds_datagrams};
 use crate::env::earlier;
-use crate::paxos::Invariants;
 use crate::wire::keys::Key;
 
 /// A handshake that takes longer is given up.

@@ -12,8 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use quinn_proto::Incoming;
-
-use crate::paxos::{Invariants, holds};
+use synod_paxos::{Invariants, holds};
 
 /// The number of handshakes that may wait. Each takes about 4 KB.
 const MAX_WAITING: usize = 4096;

@@ -8,10 +8,11 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use synod_paxos::Invariants;
+
 use super::handshakes::Source;
 use crate::bounded::BoundedQueue;
 use crate::net::shares::{Amount, FairQueue};
-use crate::paxos::Invariants;
 
 /// The packets that a budget allows at once. One source may take half of them, and a handshake needs up to three.
 pub(super) const BURST: usize = 4000;

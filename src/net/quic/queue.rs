@@ -6,9 +6,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-
-use crate::paxos::limits::{MAX_DATAGRAM, WINDOW_BYTES};
-use crate::paxos::{Invariants, holds};
+use synod_paxos::limits::{MAX_DATAGRAM, WINDOW_BYTES};
+use synod_paxos::{Invariants, holds};
 
 /// A frame is dropped once it has waited for this long. It would hold up newer ones, and its sender can repeat it.
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(2);

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quinn_proto::{Connection, Dir, ReadError, StreamEvent, StreamId, VarInt, WriteError};
 use smallvec::SmallVec;
+use synod_paxos::limits::MAX_DATAGRAM;
+use synod_paxos::{Invariants, holds};
 
 use super::config::DATAGRAM_BUFFER;
 use super::queue::{Lane, SendQueue, Ticket};
-use crate::paxos::limits::MAX_DATAGRAM;
-use crate::paxos::{Invariants, holds};
 
 /// The error code with which a stream is stopped or reset. The frame is then lost.
 const DROPPED: VarInt = VarInt::from_u32(0);

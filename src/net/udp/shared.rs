@@ -175,9 +175,10 @@ impl Udp {
 mod tests {
     use std::net::UdpSocket;
 
+    use synod_paxos::{AcceptorId, LeaderId};
+
     use super::*;
     use crate::net::pump::Source;
-    use crate::paxos::{AcceptorId, LeaderId};
     use crate::status::StatusRequest;
     use crate::wire::{Header, encode_one};
 

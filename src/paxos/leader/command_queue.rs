@@ -5,7 +5,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::ops::Range;
 
-use crate::paxos::message::{CommandRef, RequestId};
+use crate::message::{CommandRef, RequestId};
 
 /// Two queues are equal if they have the same commands in the same order.
 #[derive(Clone, Default)]
@@ -76,7 +76,9 @@ impl CommandQueue {
     }
 
     pub fn retain(&mut self, keeps: impl FnMut(&CommandRef<'_>) -> bool) {
-        std::mem::take(self).iter().filter(keeps).for_each(|command| self.push_back(command));
+        for command in std::mem::take(self).iter().filter(keeps) {
+            self.push_back(command);
+        }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = CommandRef<'_>> {
@@ -95,7 +97,9 @@ impl Eq for CommandQueue {}
 impl Hash for CommandQueue {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.len().hash(hasher);
-        self.iter().for_each(|command| command.hash(hasher));
+        for command in self.iter() {
+            command.hash(hasher);
+        }
     }
 }
 

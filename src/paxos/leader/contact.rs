@@ -12,10 +12,10 @@
 //! later [read](super::reads). Safety depends on neither check.
 
 use super::{Leader, Primary, Stance, State};
-use crate::paxos::message::{Ballot, Message};
-use crate::paxos::node::{Step, Timer};
-use crate::paxos::quorum::{AcceptorId, AcceptorSet};
-use crate::paxos::setup::Switch;
+use crate::message::{Ballot, Message};
+use crate::node::{Step, Timer};
+use crate::quorum::{AcceptorId, AcceptorSet};
+use crate::setup::Switch;
 
 /// What a primary has heard since it has last heard a quorum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -119,10 +119,13 @@ impl Leader {
         let is_open = |asked: &&mut PreVote| asked.ballot == ballot && !may_campaign(asked.heard);
         let Some(asked) = state.pre_vote.as_mut().filter(is_open) else { return };
         asked.heard.insert(from);
-        match may_campaign(asked.heard) {
-            true if asked.is_overdue => step.set(Timer::Election),
-            true => self.campaign(state, step),
-            false => {}
+        if !may_campaign(asked.heard) {
+            return;
+        }
+        if asked.is_overdue {
+            step.set(Timer::Election);
+        } else {
+            self.campaign(state, step);
         }
     }
 

@@ -14,43 +14,22 @@ use std::collections::BTreeMap;
 use stateright::actor::Id;
 
 use super::contact::Contact;
+use super::learning::Unannounced;
 use super::pending::PendingRequests;
 use super::promise_pages::{PageRequest, PromisePages};
+use super::proposing::Stall;
 use super::reads::Reads;
-use super::{Candidate, Leader, Primary, Stall, Stance, State, Unannounced};
-use crate::paxos::learner::Learner;
-use crate::paxos::message::{Ballot, Command, Decree, Instance, LeaderId, Message, Vote, runs_of};
-use crate::paxos::node::{Step, Timer};
-use crate::paxos::quorum::{AcceptorId, AcceptorSet};
-use crate::paxos::rules::{Adopted, Rules};
-use crate::paxos::setup::Switch;
-use crate::paxos::spans::Spans;
-use crate::paxos::storage::Record;
+use super::{Candidate, Leader, Primary, Stance, State};
+use crate::learner::Learner;
+use crate::message::{Ballot, Command, Decree, Instance, LeaderId, Message, Vote, runs_of};
+use crate::node::{Step, Timer};
+use crate::quorum::{AcceptorId, AcceptorSet};
+use crate::rules::{Adopted, Rules};
+use crate::setup::Switch;
+use crate::spans::Spans;
+use crate::storage::Record;
 
-/// One page of a promise, from [`Message::Promise`].
-#[derive(Debug)]
-pub(crate) struct PromisePage {
-    pub(crate) from: Instance,
-    pub(crate) votes: Vec<Vote>,
-    pub(crate) next: Option<Instance>,
-    pub(crate) end: Option<Instance>,
-}
-
-impl Candidate {
-    /// Adds acceptors to `promised` once their promises are complete.
-    fn count_complete(&mut self, learner: &Learner, rules: &Rules) {
-        let first = learner.first_unchosen();
-        let Candidate { pages, promised, .. } = self;
-        pages.retain(|acceptor, pages| {
-            let is_whole = (rules.is_whole)(pages, first, learner);
-            if is_whole {
-                (rules.count)(promised, *acceptor);
-            }
-            !is_whole
-        });
-    }
-}
-
+/// Phase 1.
 impl Leader {
     pub(crate) fn on_election_timeout(&self, state: &mut State, step: &mut Step) {
         match (&state.stance, self.next_ballot(state, step.rules)) {
@@ -60,13 +39,6 @@ impl Leader {
             (Stance::Follower(_), _) => self.campaign(state, step),
             _ => {}
         }
-    }
-
-    /// The ballot of this leader's next campaign; `None` if it may not campaign.
-    fn next_ballot(&self, state: &State, rules: &Rules) -> Option<Ballot> {
-        let stands = self.is_member() && (rules.stands)(&self.setup.members, self.me);
-        Ballot::next(self.me, state.round, state.seen)
-            .filter(|ballot| stands && ballot.round <= self.setup.limits.rounds)
     }
 
     /// Phase 1a: asks the acceptors to promise a ballot that was never used before. The leader
@@ -106,34 +78,11 @@ impl Leader {
         self.become_primary(state, step);
     }
 
-    fn with_own_commands(
-        &self,
-        mut pending: PendingRequests,
-        state: &State,
-        rules: &Rules,
-    ) -> PendingRequests {
-        let is_due = |command: &&Command| match command.view().is_close() {
-            true => (rules.closes)(state.epoch(), Instance(0), &command.payload).is_some(),
-            false => !state.executor.has(command.id),
-        };
-        for command in self.backlog.iter().filter(is_due) {
-            pending.note(command);
-            pending.waiting.push_back(command.view());
-        }
-        pending
-    }
-
-    /// Tells the other leaders about the campaign, so that they do not start campaigns of their
-    /// own.
-    fn announce_candidacy(&self, ballot: Ballot, step: &mut Step) {
-        if self.setup.has(Switch::Candidacies) {
-            step.broadcast(self.others(), &Message::Candidacy { ballot });
-        }
-    }
-
-    pub(crate) fn others(&self) -> impl Iterator<Item = &Id> {
-        let me = self.setup.members.leader(self.me);
-        self.setup.members.leaders().iter().filter(move |id| Some(**id) != me)
+    /// The ballot of this leader's next campaign; `None` if it may not campaign.
+    fn next_ballot(&self, state: &State, rules: &Rules) -> Option<Ballot> {
+        let stands = self.is_member() && (rules.stands)(&self.setup.members, self.me);
+        Ballot::next(self.me, state.round, state.seen)
+            .filter(|ballot| stands && ballot.round <= self.setup.limits.rounds)
     }
 
     /// Phase 1b: an acceptor has promised the ballot, and reports one page of its votes.
@@ -234,9 +183,11 @@ impl Leader {
             reads: Reads::default(),
             pending,
         });
-        match self.setup.successors {
-            [] => step.set(Timer::Handover),
-            named => named.iter().for_each(|to| step.set(Timer::HandoverTo(*to))),
+        if self.setup.successors.is_empty() {
+            step.set(Timer::Handover);
+        }
+        for successor in self.setup.successors {
+            step.set(Timer::HandoverTo(*successor));
         }
         if self.setup.has(Switch::Candidacies) {
             // The other leaders are waiting for the campaign to end. If messages are slow, these
@@ -275,88 +226,61 @@ impl Leader {
         step.set(Timer::Resend);
     }
 
-    /// Remembers a ballot from a message. If the ballot is higher than all ballots seen before, a
-    /// candidate or primary steps down. A leader stops proposing when an acceptor refuses because
-    /// of a higher ballot (PMS 2.2).
-    pub(crate) fn observe_ballot(&self, state: &mut State, ballot: Ballot, step: &mut Step) {
-        if ballot <= state.seen {
-            return;
-        }
-        state.seen = ballot;
-        let primary = Some(ballot.leader).filter(|leader| *leader != self.me);
-        match &mut state.stance {
-            Stance::Follower(known) => {
-                *known = primary;
-                self.restart_election_timer(state, step);
+    fn with_own_commands(
+        &self,
+        mut pending: PendingRequests,
+        state: &State,
+        rules: &Rules,
+    ) -> PendingRequests {
+        let is_due = |command: &&Command| {
+            if command.view().is_close() {
+                (rules.closes)(state.epoch(), Instance(0), &command.payload).is_some()
+            } else {
+                !state.executor.has(command.id)
             }
-            _ => self.step_down(state, primary, step),
-        }
-    }
-
-    /// Restarts the election timer, and ends a pre-vote. Each failed campaign doubles the random
-    /// range of the timer, so that two candidates do not campaign at the same time again and again.
-    fn restart_election_timer(&self, state: &mut State, step: &mut Step) {
-        state.pre_vote = None;
-        step.set_longer(Timer::Election, state.failed);
-    }
-
-    /// Handles a sign of life, which counts as a heartbeat from the owner of this ballot. The owner
-    /// of the ballot is alive and reaches acceptors, because an acceptor has voted under the ballot
-    /// or has forwarded a heartbeat.
-    pub(crate) fn on_sign_of_life(&self, state: &mut State, ballot: Ballot, step: &mut Step) {
-        self.observe_ballot(state, ballot, step);
-        // A pre-vote may have given the primary up.
-        if ballot == state.seen && state.pre_vote.is_some() && ballot.leader != self.me {
-            state.stance = Stance::Follower(Some(ballot.leader));
-        }
-        if ballot == state.seen && matches!(state.stance, Stance::Follower(Some(_))) {
-            state.failed = 0;
-            self.restart_election_timer(state, step);
-        }
-    }
-
-    /// When another leader starts a campaign or makes progress with its campaign, this leader
-    /// restarts its own election timer, so that the campaign can finish.
-    pub(crate) fn on_candidacy(&self, state: &mut State, ballot: Ballot, step: &mut Step) {
-        self.observe_ballot(state, ballot, step);
-        if ballot == state.seen && matches!(state.stance, Stance::Follower(_)) {
-            self.restart_election_timer(state, step);
-        }
-    }
-
-    /// If this leader is primary, asks the other leaders to take over, because this member is about
-    /// to stop. After a handover, all other leaders campaign, because the primary does not know
-    /// which of them are alive. If several leaders campaign at once, the leader with the highest
-    /// index wins, because its ballot is the highest.
-    pub(crate) fn hand_over(&self, state: &mut State, step: &mut Step) {
-        let Stance::Primary(Primary { ballot, .. }) = state.stance else { return };
-        step.broadcast(self.others(), &Message::Handover { ballot });
-        let mut all = self.setup.members.electable().rev();
-        self.step_down(state, all.find(|leader| *leader != self.me), step);
-    }
-
-    /// If this leader is primary, asks one other leader to take over (Ongaro's dissertation on Raft, 3.10). It leads
-    /// until it hears of that one's campaign. Otherwise the others would campaign too, while a slow disk holds it up.
-    pub(crate) fn hand_over_to(&self, state: &mut State, successor: LeaderId, step: &mut Step) {
-        let Stance::Primary(primary) = &mut state.stance else { return };
-        let Some(to) = self.setup.members.leader(successor).filter(|_| successor != self.me) else {
-            return;
         };
-        step.send(to, Message::Handover { ballot: primary.ballot });
-        primary.close = (step.rules.awaited_close)(primary.close);
-        if (step.rules.resigns)() {
-            self.step_down(state, Some(successor), step);
+        for command in self.backlog.iter().filter(is_due) {
+            pending.note(command);
+            pending.waiting.push_back(command.view());
         }
+        pending
     }
 
-    /// The primary has asked for a successor, so this leader campaigns at once.
-    pub(crate) fn take_over(&self, state: &mut State, ballot: Ballot, step: &mut Step) {
-        self.observe_ballot(state, ballot, step);
-        if ballot == state.seen && matches!(state.stance, Stance::Follower(_)) {
-            self.campaign(state, step);
+    /// Tells the other leaders about the campaign, so that they do not start campaigns of their
+    /// own.
+    fn announce_candidacy(&self, ballot: Ballot, step: &mut Step) {
+        if self.setup.has(Switch::Candidacies) {
+            step.broadcast(self.others(), &Message::Candidacy { ballot });
         }
     }
+}
 
+/// One page of a promise, from [`Message::Promise`].
+#[derive(Debug)]
+pub(crate) struct PromisePage {
+    pub(crate) from: Instance,
+    pub(crate) votes: Vec<Vote>,
+    pub(crate) next: Option<Instance>,
+    pub(crate) end: Option<Instance>,
+}
+
+impl Candidate {
+    /// Adds acceptors to `promised` once their promises are complete.
+    fn count_complete(&mut self, learner: &Learner, rules: &Rules) {
+        let first = learner.first_unchosen();
+        let Candidate { pages, promised, .. } = self;
+        pages.retain(|acceptor, pages| {
+            let is_whole = (rules.is_whole)(pages, first, learner);
+            if is_whole {
+                (rules.count)(promised, *acceptor);
+            }
+            !is_whole
+        });
+    }
+}
+
+/// Heartbeats, and the end of a ballot.
+impl Leader {
     pub(crate) fn on_heartbeat_timeout(&self, state: &mut State, step: &mut Step) {
         let Stance::Primary(primary) = &state.stance else { return };
         let chosen = state.learner.first_unchosen();
@@ -365,7 +289,8 @@ impl Leader {
             step.broadcast(self.others(), &heartbeat);
         }
         if self.setup.has(Switch::AcceptorRepair) {
-            let (ballot, chosen) = (primary.ballot, self.vouched(state, step.rules));
+            let ballot = primary.ballot;
+            let chosen = self.vouched(state, step.rules);
             self.send_to_acceptors(&Message::Heartbeat { ballot, chosen }, step);
         }
         self.announce_trimmed(state, step);
@@ -401,6 +326,55 @@ impl Leader {
         self.catch_up(state, src, (step.rules.catches_up_to)(chosen), step);
     }
 
+    /// Handles a sign of life, which counts as a heartbeat from the owner of this ballot. The owner
+    /// of the ballot is alive and reaches acceptors, because an acceptor has voted under the ballot
+    /// or has forwarded a heartbeat.
+    pub(crate) fn on_sign_of_life(&self, state: &mut State, ballot: Ballot, step: &mut Step) {
+        self.observe_ballot(state, ballot, step);
+        // A pre-vote may have given the primary up.
+        if ballot == state.seen && state.pre_vote.is_some() && ballot.leader != self.me {
+            state.stance = Stance::Follower(Some(ballot.leader));
+        }
+        if ballot == state.seen && matches!(state.stance, Stance::Follower(Some(_))) {
+            state.failed = 0;
+            self.restart_election_timer(state, step);
+        }
+    }
+
+    /// When another leader starts a campaign or makes progress with its campaign, this leader
+    /// restarts its own election timer, so that the campaign can finish.
+    pub(crate) fn on_candidacy(&self, state: &mut State, ballot: Ballot, step: &mut Step) {
+        self.observe_ballot(state, ballot, step);
+        if ballot == state.seen && matches!(state.stance, Stance::Follower(_)) {
+            self.restart_election_timer(state, step);
+        }
+    }
+
+    /// Remembers a ballot from a message. If the ballot is higher than all ballots seen before, a
+    /// candidate or primary steps down. A leader stops proposing when an acceptor refuses because
+    /// of a higher ballot (PMS 2.2).
+    pub(crate) fn observe_ballot(&self, state: &mut State, ballot: Ballot, step: &mut Step) {
+        if ballot <= state.seen {
+            return;
+        }
+        state.seen = ballot;
+        let primary = Some(ballot.leader).filter(|leader| *leader != self.me);
+        match &mut state.stance {
+            Stance::Follower(known) => {
+                *known = primary;
+                self.restart_election_timer(state, step);
+            }
+            _ => self.step_down(state, primary, step),
+        }
+    }
+
+    /// Restarts the election timer, and ends a pre-vote. Each failed campaign doubles the random
+    /// range of the timer, so that two candidates do not campaign at the same time again and again.
+    fn restart_election_timer(&self, state: &mut State, step: &mut Step) {
+        state.pre_vote = None;
+        step.set_longer(Timer::Election, state.failed);
+    }
+
     /// Stops proposing or campaigning, and redirects waiting clients to the new primary, if it is
     /// known. Commands that this leader has proposed may still be chosen. If a client resends such
     /// a command, the executor still applies it only once.
@@ -425,5 +399,42 @@ impl Leader {
         step.cancel(Timer::Handover);
         step.cancel(Timer::Resend);
         self.restart_election_timer(state, step);
+    }
+}
+
+/// Handovers.
+impl Leader {
+    /// If this leader is primary, asks the other leaders to take over, because this member is about
+    /// to stop. After a handover, all other leaders campaign, because the primary does not know
+    /// which of them are alive. If several leaders campaign at once, the leader with the highest
+    /// index wins, because its ballot is the highest.
+    pub(crate) fn hand_over(&self, state: &mut State, step: &mut Step) {
+        let Stance::Primary(Primary { ballot, .. }) = state.stance else { return };
+        step.broadcast(self.others(), &Message::Handover { ballot });
+        let mut all = self.setup.members.electable().rev();
+        self.step_down(state, all.find(|leader| *leader != self.me), step);
+    }
+
+    /// If this leader is primary, asks one other leader to take over (Ongaro's dissertation on Raft, 3.10). It leads
+    /// until it hears of that one's campaign. Otherwise the others would campaign too, while a slow disk holds it up.
+    pub(crate) fn hand_over_to(&self, state: &mut State, successor: LeaderId, step: &mut Step) {
+        let Stance::Primary(primary) = &mut state.stance else { return };
+        let Some(to) = self.setup.members.leader(successor) else { return };
+        if successor == self.me {
+            return;
+        }
+        step.send(to, Message::Handover { ballot: primary.ballot });
+        primary.close = (step.rules.awaited_close)(primary.close);
+        if (step.rules.resigns)() {
+            self.step_down(state, Some(successor), step);
+        }
+    }
+
+    /// The primary has asked for a successor, so this leader campaigns at once.
+    pub(crate) fn take_over(&self, state: &mut State, ballot: Ballot, step: &mut Step) {
+        self.observe_ballot(state, ballot, step);
+        if ballot == state.seen && matches!(state.stance, Stance::Follower(_)) {
+            self.campaign(state, step);
+        }
     }
 }

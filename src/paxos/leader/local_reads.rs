@@ -21,10 +21,10 @@ use stateright::actor::Id;
 
 use super::reads::answer;
 use super::{Leader, Stance, State};
-use crate::paxos::block::Block;
-use crate::paxos::message::{Command, CommandRef, Instance, LeaderId, Message, RequestId};
-use crate::paxos::node::Step;
-use crate::paxos::spans::span;
+use crate::block::Block;
+use crate::message::{Command, CommandRef, Instance, LeaderId, Message, RequestId};
+use crate::node::Step;
+use crate::spans::span;
 
 /// The local reads that a follower has not answered yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -116,9 +116,12 @@ impl Leader {
             step.send(peer, Message::Begin(state.epoch().clone()));
         }
         let relayed = &mut state.local_reads.relayed;
-        relayed.retain(|client, read| match *client == peer {
-            true => read.query.id == query.id,
-            false => self.others().any(|other| other == client),
+        relayed.retain(|client, read| {
+            if *client == peer {
+                read.query.id == query.id
+            } else {
+                self.others().any(|other| other == client)
+            }
         });
         debug_assert!(relayed.len() <= self.others().count(), "too many relayed reads wait");
         let read = relayed.entry(peer).or_insert_with(|| LocalRead::new(peer, query));

@@ -3,15 +3,15 @@
 use std::collections::hash_map::Entry;
 
 use stateright::actor::Id;
+use synod_base::table::Table;
 
 use super::command_queue::CommandQueue;
-use crate::paxos::block::BlockBuilder;
-use crate::paxos::executor::Executor;
-use crate::paxos::message::{Command, CommandRef, Decree, DecreeRef, Message, Refusal, RequestId};
-use crate::paxos::node::Step;
-use crate::paxos::rules::Rules;
-use crate::paxos::setup::Setup;
-use crate::table::Table;
+use crate::block::BlockBuilder;
+use crate::executor::Executor;
+use crate::message::{Command, CommandRef, Decree, DecreeRef, Message, Refusal, RequestId};
+use crate::node::Step;
+use crate::rules::Rules;
+use crate::setup::Setup;
 
 /// The requests that a leader has queued or proposed, but has not answered yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

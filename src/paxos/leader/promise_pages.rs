@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::paxos::invariants::{Invariants, holds};
-use crate::paxos::learner::Learner;
-use crate::paxos::message::Instance;
+use crate::invariants::{Invariants, holds};
+use crate::learner::Learner;
+use crate::message::Instance;
 
 /// A request to an acceptor for its votes, starting at the instance `from`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,10 @@ impl PromisePages {
     /// before any page has come.
     pub fn new(requested: Instance) -> Self {
         let spans = BTreeMap::new();
-        let (new_page, quiet, patience, round_trip) = (false, 0, 0, Some(0));
+        let new_page = false;
+        let quiet = 0;
+        let patience = 0;
+        let round_trip = Some(0);
         PromisePages { spans, requested, pages: 1, new_page, quiet, patience, round_trip }
     }
 
@@ -76,7 +79,8 @@ impl PromisePages {
             return false;
         }
         let fills_gap = self.spans.range(from..).next().is_some();
-        let (mut start, mut end) = (from, next);
+        let mut start = from;
+        let mut end = next;
         let joins = |other: Option<Instance>, to: Instance| other.is_none_or(|end| end >= to);
         if let Some((before, until)) = self.spans.range(..=from).next_back()
             && joins(*until, from)
@@ -138,7 +142,8 @@ impl PromisePages {
         most: u32,
     ) -> Option<PageRequest> {
         let from = self.missing(end.filter(|end| *end > self.requested)?, learner)?;
-        (self.requested, self.round_trip) = (from, Some(0));
+        self.requested = from;
+        self.round_trip = Some(0);
         self.pages = self.pages.saturating_mul(2).clamp(1, most.max(1));
         Some(PageRequest { from, pages: self.pages })
     }
@@ -166,7 +171,8 @@ impl PromisePages {
         self.pages = (self.pages / 2).max(1);
         let is_first_repeat = self.quiet == self.patience + 1;
         let max_requests = if is_first_repeat { most } else { self.pages };
-        let (mut requests, mut at) = (Vec::new(), first);
+        let mut requests = Vec::new();
+        let mut at = first;
         while let Some(from) = self.missing(at, learner) {
             let hole = self.spans.range(from..).next().map(|(start, _)| *start);
             let pages = if hole.is_some() { 1 } else { self.pages };
@@ -193,7 +199,7 @@ fn later(one: Option<Instance>, other: Option<Instance>) -> Option<Instance> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::message::Decree;
+    use crate::message::Decree;
     use proptest::prelude::*;
     use std::collections::BTreeSet;
 

@@ -18,19 +18,19 @@ use stateright::actor::Id;
 
 use super::command_queue::CommandQueue;
 use super::{Leader, Stance, State};
-use crate::paxos::acceptor::{self, Acceptor};
-use crate::paxos::budget::Work;
-use crate::paxos::executor::{Done, Executor};
-use crate::paxos::invariants::{Invariants, holds};
-use crate::paxos::limits::MAX_COMMAND;
-use crate::paxos::machine::Answer;
-use crate::paxos::message::{Ballot, CommandRef, Instance, LeaderId, Message, Refusal, RequestId};
-use crate::paxos::node::{Step, Timer};
-use crate::paxos::quorum::{AcceptorId, AcceptorSet};
-use crate::paxos::rules::PAXOS;
-use crate::paxos::setup::{Setup, Switch};
+use crate::acceptor::{self, Acceptor};
+use crate::budget::Work;
+use crate::executor::{Done, Executor};
+use crate::invariants::{Invariants, holds};
+use crate::limits::MAX_COMMAND;
+use crate::machine::Answer;
+use crate::message::{Ballot, CommandRef, Instance, LeaderId, Message, Refusal, RequestId};
+use crate::node::{Step, Timer};
+use crate::quorum::{AcceptorId, AcceptorSet};
+use crate::rules::PAXOS;
+use crate::setup::{Setup, Switch};
 
-/// A read [weighs](crate::paxos::limits::Capacities::read_weight) its reply, and this many times its query, which may
+/// A read [weighs](crate::limits::Capacities::read_weight) its reply, and this many times its query, which may
 /// name many keys.
 const QUERY_WEIGHT: usize = 16;
 
@@ -76,16 +76,18 @@ impl Reads {
     /// often would take each place that becomes free.
     fn has_room(&self, sender: Id, bytes: usize, setup: &Setup) -> bool {
         let is_leader = |id: &Id| setup.members.leaders().contains(id);
-        let has_one = || match is_leader(&sender) {
-            true => self.clients.contains(&sender),
-            false => !self.clients.iter().all(is_leader),
+        let has_one = || {
+            if is_leader(&sender) {
+                self.clients.contains(&sender)
+            } else {
+                !self.clients.iter().all(is_leader)
+            }
         };
         self.bytes + bytes <= setup.capacities.pending_bytes
             && (self.clients.len() < setup.reads || !has_one())
     }
 
     /// Returns each read that a poll has begun for, with the number and the index of that poll.
-    #[cfg(feature = "check")]
     pub(super) fn polled(&self) -> impl Iterator<Item = (RequestId, u64, Instance)> {
         let polls = self.polls.iter().flat_map(|poll| std::iter::repeat_n(poll, poll.reads));
         self.queries.iter().zip(polls).map(|(query, poll)| (query.id, poll.number, poll.index))
@@ -126,7 +128,7 @@ impl Reads {
 
 impl State {
     /// Returns true if some reads wait only because the last step had no time for them.
-    pub(crate) fn has_ready_reads(&self, setup: &Setup) -> bool {
+    pub fn has_ready_reads(&self, setup: &Setup) -> bool {
         let Stance::Primary(primary) = &self.stance else { return false };
         primary.reads.polls.front().is_some_and(|poll| {
             poll.index <= self.learner.first_unchosen()
@@ -143,10 +145,12 @@ pub(super) fn answer(
     executor: &Executor,
     reply: &mut Vec<u8>,
 ) -> Message {
-    let (id, position) = (query.id, executor.count());
-    let answer = match query.asks_only_index() {
-        true => Some(Answer::Reply([].into())),
-        false => executor.machine().query(query.payload, reply),
+    let id = query.id;
+    let position = executor.count();
+    let answer = if query.asks_only_index() {
+        Some(Answer::Reply([].into()))
+    } else {
+        executor.machine().query(query.payload, reply)
     };
     match answer {
         Some(answer) => Message::Reply { id, done: Done { instance, position, answer } },
@@ -163,7 +167,8 @@ impl Leader {
         query: CommandRef<'_>,
         step: &mut Step,
     ) {
-        let (id, bytes) = (query.id, query.payload.len());
+        let id = query.id;
+        let bytes = query.payload.len();
         let is_from_peer = || self.others().any(|other| *other == src);
         let reads = match &mut state.stance {
             // Two followers that take each other for the primary must not pass a read back and forth.
@@ -188,7 +193,8 @@ impl Leader {
         if reads.polled < self.setup.polls {
             reads.queries.push_back(query);
             reads.clients.push_back(src);
-            (reads.bytes, reads.gathered) = (reads.bytes + bytes, reads.gathered + 1);
+            reads.bytes += bytes;
+            reads.gathered += 1;
             if self.setup.has(Switch::Batching) {
                 step.set(Timer::Propose)
             } else {
@@ -202,7 +208,8 @@ impl Leader {
         let State { stance: Stance::Primary(primary), learner, executor, .. } = state else {
             return;
         };
-        let (reads, rules) = (&mut primary.reads, step.rules);
+        let reads = &mut primary.reads;
+        let rules = step.rules;
         if reads.gathered > 0 {
             reads.polled += 1;
             reads.polls.push_back(Poll {
@@ -217,7 +224,8 @@ impl Leader {
                 step,
             );
         }
-        let (instance, mut reply) = (learner.first_unchosen(), Vec::new());
+        let instance = learner.first_unchosen();
+        let mut reply = Vec::new();
         let is_ready = |poll: &&mut Poll| {
             poll.index <= instance && (rules.is_confirmed)(&self.setup.members, poll.confirmed)
         };
@@ -280,9 +288,10 @@ impl Acceptor {
         poll: u64,
         step: &mut Step,
     ) {
-        match (step.rules.may_confirm)(state.promised(), ballot) {
-            true => step.send(src, Message::Confirmed { ballot, poll }),
-            false => self.refuse(state, src, ballot, step),
+        if (step.rules.may_confirm)(state.promised(), ballot) {
+            step.send(src, Message::Confirmed { ballot, poll })
+        } else {
+            self.refuse(state, src, ballot, step)
         }
     }
 }

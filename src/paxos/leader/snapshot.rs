@@ -1,8 +1,8 @@
 //! Snapshots replace old log entries, so that logs do not grow for ever.
 //!
 //! A leader makes a snapshot once the decrees since the last snapshot have at least
-//! [`Limits::snapshot`](crate::paxos::Limits::snapshot) bytes, and at least as many bytes as the
-//! [state machine asks for](crate::paxos::StateMachine::snapshot_interval), now or by its size at the last
+//! [`Limits::snapshot`](crate::Limits::snapshot) bytes, and at least as many bytes as the
+//! [state machine asks for](crate::StateMachine::snapshot_interval), now or by its size at the last
 //! snapshot. Leaders with the same limit usually make their snapshots at the same instances. Once a
 //! snapshot is on disk, the leader tells the primary.
 //!
@@ -16,7 +16,7 @@
 //! that have skipped it make one.
 //!
 //! Commands may arrive faster than a snapshot can be written. A primary whose log has twice as many
-//! bytes as [`Setup::store`](crate::paxos::Setup::store) lets new commands wait until its snapshot is on
+//! bytes as [`Setup::store`](crate::Setup::store) lets new commands wait until its snapshot is on
 //! disk, so that the log does not outgrow the memory.
 //!
 //! Trimming is safe. An acceptor reports nothing about trimmed instances, not even that their votes
@@ -35,16 +35,16 @@ use std::sync::Arc;
 use stateright::actor::Id;
 
 use super::{Leader, Stance, State};
-use crate::paxos::epoch::Epoch;
-use crate::paxos::executor::{Executor, Retention, Sessions};
-use crate::paxos::invariants::{Invariants, holds};
-use crate::paxos::learner::Learner;
-use crate::paxos::machine::AnyStateMachine;
-use crate::paxos::message::{Decree, DecreeRef, Instance, LeaderId, Message};
-use crate::paxos::node::{Step, Timer};
-use crate::paxos::rules::{PAXOS, Rules};
-use crate::paxos::setup::{Setup, Switch};
-use crate::paxos::storage::{Record, Storage};
+use crate::epoch::Epoch;
+use crate::executor::{Executor, Retention, Sessions};
+use crate::invariants::{Invariants, holds};
+use crate::learner::Learner;
+use crate::machine::AnyStateMachine;
+use crate::message::{Decree, DecreeRef, Instance, LeaderId, Message};
+use crate::node::{Step, Timer};
+use crate::rules::{PAXOS, Rules};
+use crate::setup::{Setup, Switch};
+use crate::storage::{Record, Storage};
 
 /// The state after all decrees below the instance `until`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -151,7 +151,8 @@ impl KnownSnapshots {
     }
 
     pub(crate) fn invariants(&self, learner: &Learner) -> Invariants {
-        let (kept, known) = (self.kept_until(), learner.first_unchosen());
+        let kept = self.kept_until();
+        let known = learner.first_unchosen();
         let saving = self.saving.as_ref().map_or(kept, |saving| saving.until);
         holds(self.before <= kept, "a snapshot is older than the one before")?;
         holds(kept <= saving, "a snapshot is saved that is older than the last one")?;
@@ -211,14 +212,15 @@ impl KnownSnapshots {
 
 impl State {
     /// Whether the log has become too long for the memory while a snapshot is being written.
-    pub(crate) fn must_wait_for_snapshot(&self, setup: &Setup) -> bool {
+    pub fn must_wait_for_snapshot(&self, setup: &Setup) -> bool {
         let most = setup.store.saturating_mul(2).saturating_add(setup.capacities.log_slack);
         self.snapshots.saving.is_some() && self.learner.bytes() > most
     }
 
     /// Continues after the last snapshot in storage, if there is one, and with the state machine on disk.
     pub(crate) fn recall(&mut self, storage: Option<&Storage>, rules: &Rules) {
-        let (mut last, mut on_disk): (Option<&Arc<Snapshot>>, _) = (None, None);
+        let mut last: Option<&Arc<Snapshot>> = None;
+        let mut on_disk = None;
         for record in storage.iter().flat_map(|storage| &storage.0) {
             match record {
                 Record::Snapshot(it) if last.is_none_or(|last| last.until <= it.until) => {

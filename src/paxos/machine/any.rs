@@ -3,16 +3,18 @@
 use std::any::Any;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::error::Error;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::defaults::{Method, runs_default};
 use super::{Answer, Context, Outdated, Panicked, RestoreError, Skipped, StateMachine};
-use crate::paxos::limits::{MAX_COMMAND, MAX_JOINED};
-use crate::paxos::message::{CommandRef, Instance};
+use crate::limits::{MAX_COMMAND, MAX_JOINED};
+use crate::message::{CommandRef, Instance};
 
 /// A state machine of any type, and its active version. Two machines are equal if their active
 /// versions and their snapshots are equal.
@@ -87,7 +89,9 @@ impl<M: StateMachine> Object for M {
     }
 
     fn due(&self, time: Duration, bytes: usize) -> Vec<Vec<u8>> {
-        let (mut all, mut commands, mut taken) = (self.all_due(time), Vec::new(), 0);
+        let mut all = self.all_due(time);
+        let mut commands = Vec::new();
+        let mut taken = 0;
         while taken < bytes
             && let Some(command) = all.next()
         {
@@ -189,6 +193,15 @@ impl<M: StateMachine> Object for M {
     }
 }
 
+/// Lets [`AnyStateMachine::on_disk`] use files, which this crate never touches. The crate `synod` has the only
+/// implementation, for each `DiskMachine`, and the compiler infers `Wrapper` from it.
+#[diagnostic::on_unimplemented(message = "`{M}` does not implement `synod::DiskMachine`")]
+pub trait WrapsOnDisk<Wrapper, M> {
+    fn wrap(
+        open: impl Fn(&Path) -> Result<M, Box<dyn Error + Send + Sync>> + Send + Sync + 'static,
+    ) -> Self;
+}
+
 /// Calls a function of the state machine that changes nothing. It would panic at all leaders alike, so its panic must
 /// not end one.
 #[inline]
@@ -202,10 +215,29 @@ impl AnyStateMachine {
         AnyStateMachine::of(Box::new(machine), None)
     }
 
+    /// Wraps a `DiskMachine`, a state machine on disk. `open` opens it in a folder, which is empty at first.
+    ///
+    /// A member's folder is below `machine` in its data directory. Outside a member, the machine opens in a temporary
+    /// folder when it is first used. From then on, its clones share its state.
+    pub fn on_disk<M, Wrapper>(
+        open: impl Fn(&Path) -> Result<M, Box<dyn Error + Send + Sync>> + Send + Sync + 'static,
+    ) -> Self
+    where
+        Self: WrapsOnDisk<Wrapper, M>,
+    {
+        Self::wrap(open)
+    }
+
     /// `applied` is the instance after the last command of a state machine on disk.
-    pub(crate) fn of(object: Box<dyn Object>, applied: Option<Instance>) -> Self {
-        let (skipped, planned) = Default::default();
-        AnyStateMachine { object, active: 0, applied, skipped, planned }
+    #[doc(hidden)]
+    pub fn of(object: Box<dyn Object>, applied: Option<Instance>) -> Self {
+        AnyStateMachine {
+            object,
+            active: 0,
+            applied,
+            skipped: Skipped::default(),
+            planned: BTreeSet::new(),
+        }
     }
 
     fn with(&self, object: Box<dyn Object>) -> Self {
@@ -221,15 +253,18 @@ impl AnyStateMachine {
 
     /// Takes the state of another machine, and goes on knowing what was skipped.
     pub(super) fn take_state(&mut self, of: AnyStateMachine) {
-        (self.object, self.active) = (of.object, of.active);
+        self.object = of.object;
+        self.active = of.active;
     }
 
     /// A copy for a snapshot. Unlike a clone, it stays as it is even if the state machine is on disk.
-    pub(crate) fn frozen(&self) -> Self {
+    #[doc(hidden)]
+    pub fn frozen(&self) -> Self {
         self.with(self.object.frozen())
     }
 
-    pub(crate) fn view(&self) -> Result<AnyView, String> {
+    #[doc(hidden)]
+    pub fn view(&self) -> Result<AnyView, String> {
         ask(|| self.object.view()).map_err(|error| error.to_string())?
     }
 
@@ -239,51 +274,61 @@ impl AnyStateMachine {
         self.object.saved_answer(instance).unwrap_or(Answer::NotKept(0))
     }
 
-    pub(crate) fn digest_job(&self) -> Result<DigestJob, String> {
+    #[doc(hidden)]
+    pub fn digest_job(&self) -> Result<DigestJob, String> {
         ask(|| self.object.digest_job()).map_err(|error| error.to_string())?
     }
 
-    pub(crate) fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, String> {
+    #[doc(hidden)]
+    pub fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, String> {
         self.object.bump_revision(by)
     }
 
     /// Whether the state machine has revisions of its own.
-    pub(crate) fn has_revision(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_revision(&self) -> bool {
         self.clone().bump_revision(0).is_ok_and(|revision| revision.is_some())
     }
 
-    pub(crate) fn as_any(&self) -> &dyn Any {
+    #[doc(hidden)]
+    pub fn as_any(&self) -> &dyn Any {
         self.object.as_any()
     }
 
     /// The instance after the last command of a state machine on disk; `None` for one in memory.
     #[inline]
-    pub(crate) fn has_applied(&self) -> Option<Instance> {
+    #[doc(hidden)]
+    pub fn has_applied(&self) -> Option<Instance> {
         self.applied
     }
 
     /// Whether a state machine on disk has commands from beyond this end of the log.
-    pub(crate) fn is_ahead_of(&self, end: Instance) -> bool {
+    #[doc(hidden)]
+    pub fn is_ahead_of(&self, end: Instance) -> bool {
         self.applied > Some(end)
     }
 
-    pub(crate) fn elected(&self, member: &str) -> Option<Vec<u8>> {
+    #[doc(hidden)]
+    pub fn elected(&self, member: &str) -> Option<Vec<u8>> {
         let command = ask(|| self.object.elected(member));
         command.ok()?.filter(|command| command.len() <= MAX_COMMAND)
     }
 
-    pub(crate) fn admits_clients(&self) -> bool {
+    #[doc(hidden)]
+    pub fn admits_clients(&self) -> bool {
         ask(|| self.object.admits_clients()).unwrap_or(false)
     }
 
-    pub(crate) fn largest_command(&self) -> usize {
+    #[doc(hidden)]
+    pub fn largest_command(&self) -> usize {
         let largest = ask(|| self.object.largest_command());
         largest.unwrap_or_default().min(MAX_JOINED)
     }
 
     /// Executes a command of the log: activates a version, or applies the command. After an error,
     /// the state is undefined, and the machine must not be used again.
-    pub(crate) fn execute(
+    #[doc(hidden)]
+    pub fn execute(
         &mut self,
         context: Context,
         command: CommandRef<'_>,
@@ -330,11 +375,8 @@ impl AnyStateMachine {
         self.apply_in(Context::default(), command)
     }
 
-    pub(crate) fn apply_in(
-        &mut self,
-        context: Context,
-        command: &[u8],
-    ) -> Result<Answer, Panicked> {
+    #[doc(hidden)]
+    pub fn apply_in(&mut self, context: Context, command: &[u8]) -> Result<Answer, Panicked> {
         let mut reply = Vec::new();
         self.apply_at(context, command, &mut reply).map(|()| Answer::of(&reply, None))
     }
@@ -381,12 +423,14 @@ impl AnyStateMachine {
 
     /// Lets the commands of these instances count as panics, in snapshots that this machine
     /// assembles too.
-    pub(crate) fn skipping(mut self, instances: &BTreeSet<Instance>) -> Self {
+    #[doc(hidden)]
+    pub fn skipping(mut self, instances: &BTreeSet<Instance>) -> Self {
         self.planned.clone_from(instances);
         self
     }
 
-    pub(crate) fn skipped(&self) -> &Skipped {
+    #[doc(hidden)]
+    pub fn skipped(&self) -> &Skipped {
         &self.skipped
     }
 
@@ -396,7 +440,8 @@ impl AnyStateMachine {
     }
 
     /// Answers a read with the help of this buffer; `None` if the command must go through the log.
-    pub(crate) fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> Option<Answer> {
+    #[doc(hidden)]
+    pub fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> Option<Answer> {
         reply.clear();
         match ask(|| self.object.query(command, reply)).flatten() {
             Ok(is_read) => is_read.then(|| Answer::of(reply, None)),
@@ -405,15 +450,18 @@ impl AnyStateMachine {
     }
 
     /// The first commands that are due, until they have this many bytes.
-    pub(crate) fn due(&self, millis: u64, bytes: usize) -> Vec<Vec<u8>> {
+    #[doc(hidden)]
+    pub fn due(&self, millis: u64, bytes: usize) -> Vec<Vec<u8>> {
         ask(|| self.object.due(Duration::from_millis(millis), bytes)).unwrap_or_default()
     }
 
-    pub(crate) fn reads_time(&self) -> bool {
+    #[doc(hidden)]
+    pub fn reads_time(&self) -> bool {
         self.object.reads_time()
     }
 
-    pub(crate) fn snapshot_interval(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn snapshot_interval(&self) -> u64 {
         ask(|| self.object.snapshot_interval()).unwrap_or_default()
     }
 
@@ -433,7 +481,8 @@ impl AnyStateMachine {
     }
 
     /// Gives this version to a state machine that is new or restored.
-    pub(crate) fn with_active(mut self, version: u32) -> Self {
+    #[doc(hidden)]
+    pub fn with_active(mut self, version: u32) -> Self {
         if version > 0 {
             self.object.upgrade(version);
         }
@@ -441,8 +490,10 @@ impl AnyStateMachine {
     }
 
     /// Returns an error if the state machine is older than this version.
-    pub(crate) fn knows(&self, active: u32) -> Result<(), Outdated> {
-        let (name, newest) = (self.name().unwrap_or("the state machine"), self.version());
+    #[doc(hidden)]
+    pub fn knows(&self, active: u32) -> Result<(), Outdated> {
+        let name = self.name().unwrap_or("the state machine");
+        let newest = self.version();
         if active <= newest { Ok(()) } else { Err(Outdated { name, active, newest }) }
     }
 
@@ -460,7 +511,8 @@ impl AnyStateMachine {
     /// Whether the state machine implements `footprint` or `may_grow`. If not, it was not written
     /// for a limit, at which even its reads and deletes would be refused. The limit is one of memory,
     /// so a state machine on disk has none.
-    pub(crate) fn expects_limit(&self) -> bool {
+    #[doc(hidden)]
+    pub fn expects_limit(&self) -> bool {
         if self.applied.is_some() {
             return false;
         }

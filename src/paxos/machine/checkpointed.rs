@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Answer, AnyStateMachine, Context, Panicked};
-use crate::paxos::invariants::{Invariants, holds};
-use crate::paxos::message::{CommandRef, Instance};
-use crate::paxos::pieces::Piece;
-use crate::paxos::rules::Rules;
+use crate::invariants::{Invariants, holds};
+use crate::message::{CommandRef, Instance};
+use crate::pieces::Piece;
+use crate::rules::Rules;
 
 /// A panic of the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,12 +45,12 @@ impl fmt::Display for Panic {
 ///
 /// After a panic, the state is rebuilt: all commands since a checkpoint are applied to a copy of
 /// that checkpoint, except the command that has panicked. The checkpoint is the state at the last
-/// [snapshot](crate::paxos::leader::snapshot), or the state after the last panic if the panic came later. No
+/// [snapshot](crate::leader::snapshot), or the state after the last panic if the panic came later. No
 /// command that has panicked is applied again. Each panic costs two clones, and the time to apply
 /// the commands since the checkpoint. As long as the state machine does not panic, this recovery
 /// costs nothing.
 #[derive(Clone)]
-pub(in crate::paxos) struct Checkpointed {
+pub(crate) struct Checkpointed {
     machine: AnyStateMachine,
     /// Invariant: the checkpoint and the commands after it give the state of `machine`.
     checkpoint: Arc<AnyStateMachine>,
@@ -70,12 +70,12 @@ pub(in crate::paxos) struct Checkpointed {
 pub(super) const KEPT: usize = 16;
 
 impl Checkpointed {
-    pub(in crate::paxos) fn new(machine: AnyStateMachine) -> Self {
+    pub(crate) fn new(machine: AnyStateMachine) -> Self {
         Checkpointed::at(Arc::new(machine), Instance(0))
     }
 
     /// Begins with the state after all decrees below `until`.
-    pub(in crate::paxos) fn at(checkpoint: Arc<AnyStateMachine>, until: Instance) -> Self {
+    pub(crate) fn at(checkpoint: Arc<AnyStateMachine>, until: Instance) -> Self {
         let mut machine = AnyStateMachine::clone(&checkpoint);
         machine.skipped.resume_at(until);
         Checkpointed {
@@ -90,7 +90,7 @@ impl Checkpointed {
         }
     }
 
-    pub(in crate::paxos) fn set_time(&mut self, from: Instance, millis: u64) {
+    pub(crate) fn set_time(&mut self, from: Instance, millis: u64) {
         self.times.push((from, Duration::from_millis(millis)));
     }
 
@@ -101,8 +101,9 @@ impl Checkpointed {
     }
 
     /// Makes a checkpoint. `applied` is the number of applied commands that are still in the log.
-    pub(in crate::paxos) fn take(&mut self, applied: usize) -> Arc<AnyStateMachine> {
-        (self.checkpoint, self.applied) = (Arc::new(self.machine.frozen()), applied);
+    pub(crate) fn take(&mut self, applied: usize) -> Arc<AnyStateMachine> {
+        self.checkpoint = Arc::new(self.machine.frozen());
+        self.applied = applied;
         self.joined.clear();
         self.times.drain(..self.times.len().saturating_sub(1));
         Arc::clone(&self.checkpoint)
@@ -110,22 +111,22 @@ impl Checkpointed {
 
     /// The oldest `commands` commands, which are all earlier than the checkpoint, were trimmed from
     /// the log.
-    pub(in crate::paxos) fn forget(&mut self, commands: usize) {
+    pub(crate) fn forget(&mut self, commands: usize) {
         self.applied = self.applied.saturating_sub(commands);
     }
 
-    pub(in crate::paxos) fn machine(&self) -> &AnyStateMachine {
+    pub(crate) fn machine(&self) -> &AnyStateMachine {
         &self.machine
     }
 
     /// The last panics, in order, and the total number of panics.
-    pub(in crate::paxos) fn panics(&self) -> (&[Panic], u64) {
+    pub(crate) fn panics(&self) -> (&[Panic], u64) {
         (&self.panics, self.count)
     }
 
     /// Checks that the checkpoint and the commands after it give the machine's state. The arguments
     /// have the same meaning as those of [`apply`](Self::apply).
-    pub(in crate::paxos) fn invariants<'a>(
+    pub(crate) fn invariants<'a>(
         &self,
         before: &[Instance],
         log: impl Fn(Instance) -> Option<CommandRef<'a>>,
@@ -178,7 +179,7 @@ impl Checkpointed {
     /// Applies a command. `before` contains the instances of the commands that were applied
     /// earlier, and `log` returns these commands.
     #[inline]
-    pub(in crate::paxos) fn apply<'a>(
+    pub(crate) fn apply<'a>(
         &mut self,
         instance: Instance,
         command: CommandRef<'_>,
@@ -205,7 +206,7 @@ impl Checkpointed {
 
     /// Applies a whole command in the place of its last piece.
     #[cold]
-    pub(in crate::paxos) fn apply_joined<'a>(
+    pub(crate) fn apply_joined<'a>(
         &mut self,
         instance: Instance,
         last: CommandRef<'_>,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::paxos::Instance;
+use crate::Instance;
 
 /// The number of panics that are remembered.
 pub const MOST_SKIPPED: usize = 256;

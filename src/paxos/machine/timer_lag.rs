@@ -1,4 +1,4 @@
-//! Connects the timers of a [`KvStore`](crate::KvStore) to the clock that the host keeps for them.
+//! Connects the timers of a `KvStore` to the clock that the host keeps for them.
 //!
 //! [`due`](crate::StateMachine::due) gets the date, but these timers must not count an outage. The store may lie inside
 //! any state machine, which passes on only the date. So the difference travels beside the call. It shapes only what a

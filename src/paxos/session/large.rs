@@ -1,4 +1,4 @@
-//! Sends a large command in [pieces](crate::paxos::pieces).
+//! Sends a large command in [pieces](crate::pieces).
 //!
 //! Only the last piece lets the command be applied, and it is sent once all others are done. Until then, it is certain
 //! that this request has had no effect.
@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Asking, Handle, Outcome, Rejected, Session, Settled, Unknown};
-use crate::paxos::limits::{MAX_COMMAND, MAX_JOINED};
-use crate::paxos::message::RequestId;
-use crate::paxos::pieces::{INCOMPLETE, Label, Piece};
+use crate::limits::{MAX_COMMAND, MAX_JOINED};
+use crate::message::RequestId;
+use crate::pieces::{INCOMPLETE, Label, Piece};
 
 /// How a session sends pieces. Only simulations change the first two settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -80,8 +80,10 @@ impl Session {
         name: Option<RequestId>,
         asking: &mut Asking,
     ) -> Handle {
-        let (idle, handle) = (self.is_idle(), self.number_apart());
-        let (label, open) = ((self.number, handle.0), BTreeSet::new());
+        let idle = self.is_idle();
+        let handle = self.number_apart();
+        let label = (self.number, handle.0);
+        let open = BTreeSet::new();
         // A resumed command has no second attempt.
         let loses_piece = self.piece_settings.loses_pieces && name.is_none() && self.apart % 3 == 1;
         let is_even = self.piece_settings.has_even_strides;
@@ -109,7 +111,8 @@ impl Session {
             for Settled { id, outcome, .. } in own.collect::<Vec<_>>() {
                 end = end.or(match outcome {
                     Outcome::Done(done) if done.answer == INCOMPLETE && large.name.is_none() => {
-                        (large.label.1, large.proposed) = (self.number_apart().0, 0);
+                        large.label.1 = self.number_apart().0;
+                        large.proposed = 0;
                         None
                     }
                     Outcome::Done(done) if done.answer == INCOMPLETE => {
@@ -123,7 +126,9 @@ impl Session {
             match end {
                 None => self.propose_pieces(large, asking),
                 Some((id, outcome)) => {
-                    large.open.iter().for_each(|piece| self.abandon(*piece, asking));
+                    for piece in large.open.iter() {
+                        self.abandon(*piece, asking);
+                    }
                     asking.settled.retain(|it| !large.open.contains(&it.handle));
                     asking.settled.push(Settled { handle: large.handle, id, outcome });
                 }
@@ -141,10 +146,11 @@ impl Session {
                 label.1 = self.number_apart().0;
             }
             let piece = Piece::of(&large.command, label, large.stride, large.proposed);
-            large.open.insert(match large.name.filter(|_| large.proposed == last) {
-                Some(name) => self.send_again(name, piece, asking),
-                None => self.enqueue(Some(piece)),
-            });
+            let handle = match large.name {
+                Some(name) if large.proposed == last => self.send_again(name, piece, asking),
+                _ => self.enqueue(Some(piece)),
+            };
+            large.open.insert(handle);
             large.proposed += 1;
         }
         self.large.push(large);

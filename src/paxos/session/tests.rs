@@ -6,10 +6,10 @@ use proptest::prelude::*;
 
 use super::Unknown;
 use super::*;
-use crate::paxos::executor::Executor;
-use crate::paxos::limits::{Limits, MAX_JOINED};
-use crate::paxos::message::StoreFull;
-use crate::paxos::{Answer, Done};
+use crate::executor::Executor;
+use crate::limits::{Limits, MAX_JOINED};
+use crate::message::StoreFull;
+use crate::{Answer, Done};
 
 const LEADERS: u16 = 3;
 const LIMITS: fn() -> Limits = || Limits { lease: 4, client_window: 3, ..Limits::default() };
@@ -221,7 +221,7 @@ impl World {
             payload: [][..].into(),
         });
         let before = self.executor.applied().len();
-        let retention = (PAXOS.retention)(&LIMITS(), &crate::paxos::leader::Stance::Follower(None));
+        let retention = (PAXOS.retention)(&LIMITS(), &crate::leader::Stance::Follower(None));
         self.executor.execute(instance, command.view(), |_| None, retention, &PAXOS);
         if self.executor.applied().len() > before && command.id.client != stranger {
             assert!(self.applied.insert(name(command.id)), "{command} is applied twice");

@@ -14,9 +14,10 @@ use std::fs;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::codec::{self, checksum::crc};
+use synod_base::codec::{self, checksum::crc};
+use synod_paxos::{Answer, Instance};
+
 use crate::env::tree::Tree;
-use crate::paxos::{Answer, Instance};
 
 /// The name of the file in a [home](super::Home).
 const FILE: &str = "answers";

@@ -13,9 +13,10 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use synod_paxos::{Context, Instance};
+
 pub use self::home::{FOLDER, Home};
 pub use self::on_disk::{OnDisk, Place};
-use crate::paxos::{Context, Instance};
 
 /// Any error of a [`DiskMachine`].
 pub type DiskError = Box<dyn Error + Send + Sync>;

@@ -16,13 +16,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use synod_paxos::executor::Sessions;
+use synod_paxos::limits::MAX_JOINED;
+use synod_paxos::machine::{AnyView, DigestJob, Object, Panicked, WrapsOnDisk};
+use synod_paxos::{Answer, AnyStateMachine, Context, Instance, RestoreError};
+
 use super::home::{Home, bytes_in};
 use super::{DiskError, DiskMachine};
 use crate::env::buggify::{Buggify, Limit, Site};
-use crate::paxos::executor::Sessions;
-use crate::paxos::limits::MAX_JOINED;
-use crate::paxos::machine::{AnyView, DigestJob, Object, Panicked};
-use crate::paxos::{Answer, AnyStateMachine, Context, Instance, RestoreError};
 
 /// The size of the pieces of a snapshot, in bytes.
 const PIECE: Limit = Limit::new(1 << 20, Site::ShortSnapshotParts, 200);
@@ -141,14 +142,8 @@ enum FrozenView {
     Released,
 }
 
-impl AnyStateMachine {
-    /// Wraps a state machine on disk. `open` opens it in a folder, which is empty at first.
-    ///
-    /// A member's folder is below `machine` in its data directory. Outside a member, the machine opens in a temporary
-    /// folder when it is first used. From then on, its clones share its state.
-    pub fn on_disk<M: DiskMachine>(
-        open: impl Fn(&Path) -> Result<M, DiskError> + Send + Sync + 'static,
-    ) -> Self {
+impl<M: DiskMachine> WrapsOnDisk<OnDisk, M> for AnyStateMachine {
+    fn wrap(open: impl Fn(&Path) -> Result<M, DiskError> + Send + Sync + 'static) -> Self {
         let kind = Kind {
             name: M::NAME,
             version: M::VERSION,

@@ -13,6 +13,8 @@
 use std::collections::VecDeque;
 use std::io;
 
+use synod_base::codec::DecodeError;
+use synod_paxos::{DiskId, Instance, Invariants, Record, Standing, Storage, holds};
 use thiserror::Error;
 use tracing::warn;
 
@@ -26,11 +28,9 @@ use super::segment::{
 };
 use super::{Journal, JournalStats};
 use crate::advice::{self, Remedy};
-use crate::codec::DecodeError;
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::{Filling, Folder, LONGEST_WAIT, Made, Maker, Medium, SPARE};
 use crate::membership::identity::ClusterIdentity;
-use crate::paxos::{DiskId, Instance, Invariants, Record, Standing, Storage, holds};
 
 /// A journal on disk.
 #[derive(Debug)]
@@ -893,8 +893,8 @@ impl Damage {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::common::identity;
     use crate::model::simulation::cluster::disk::Disk;
-    use crate::tests::common::identity;
 
     #[test]
     fn a_broken_journal_is_found() {

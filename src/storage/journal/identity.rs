@@ -21,10 +21,10 @@ use std::io;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use synod_base::codec::checksum::crc;
 
 use super::disk::{JournalError, at, damaged};
 use super::segment::SMALLEST_SEGMENT;
-use crate::codec::checksum::crc;
 use crate::env::folder::{Folder, LOCK, SPARE, UNFINISHED};
 use crate::membership::identity::{self as cluster, ClusterDigest, ClusterIdentity};
 use crate::storage::snapshots::{PREFIX as SNAPSHOT, is_snapshot, is_temporary};
@@ -431,11 +431,11 @@ mod tests {
 
     use super::*;
     use crate::env::folder::Directory;
+    use crate::fixtures::common::Temporary;
     use crate::membership::identity::{ClusterId, Founder};
     use crate::storage::journal::disk::{DiskJournal, create};
     use crate::storage::journal::peers::Peers;
     use crate::storage::journal::segment::{self, Position};
-    use crate::tests::common::Temporary;
 
     fn labels() -> impl Strategy<Value = LabelFile> {
         let bound = prop_oneof![

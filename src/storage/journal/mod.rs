@@ -23,8 +23,7 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
-
-use crate::paxos::{Invariants, Record, Storage};
+use synod_paxos::{Invariants, Record, Storage};
 
 /// Stores the records that a role needs at its next start.
 pub trait Journal: Send {
@@ -90,7 +89,7 @@ pub struct MemoryJournal(Arc<Mutex<Option<Storage>>>);
 
 impl MemoryJournal {
     /// All records appended so far; `None` if there are none.
-    #[cfg(test)]
+    #[cfg_attr(test, allow(dead_code, reason = "`tests/library` uses it"))]
     pub fn storage(&self) -> Option<Storage> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -19,6 +19,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
+use synod_machine::{UNNAMED, is_built_in};
 use thiserror::Error;
 
 use super::disk::advice;
@@ -26,7 +27,6 @@ use super::identity::{
     BadText, Bound, JournalId, Label, MAX_TEXT, PEERS as FILE, bind_if_unbound, seal, unseal,
 };
 use crate::env::folder::Folder;
-use crate::machine::{UNNAMED, is_built_in};
 use crate::membership::identity::ClusterIdentity;
 
 #[derive(Debug, Error)]
@@ -348,13 +348,14 @@ impl Known {
 #[cfg(test)]
 mod tests {
     use std::assert_matches;
+    use std::fs;
+
+    use proptest::prelude::*;
 
     use super::*;
     use crate::env::folder::Directory;
+    use crate::fixtures::common::Temporary;
     use crate::membership::identity::{ClusterDigest, ClusterId};
-    use crate::tests::common::Temporary;
-    use proptest::prelude::*;
-    use std::fs;
 
     fn names() -> impl Strategy<Value = String> {
         "[a-zA-Z0-9_-]{1,32}/(leader|acceptor)"

@@ -36,13 +36,13 @@
 //! The result is a torn batch. No group of an entry consists only of zeros, so a reader can distinguish a torn batch
 //! from damage. A sector with a changed bit contains neither what was written nor only zeros.
 
+use synod_base::codec::checksum::crc;
+use synod_base::codec::{self, DecodeError, EncodeError};
+use synod_paxos::Record;
+use synod_paxos::limits::MAX_DATAGRAM;
 use thiserror::Error;
 
 use super::identity::FIRST;
-use crate::codec::checksum::crc;
-use crate::codec::{self, DecodeError, EncodeError};
-use crate::paxos::Record;
-use crate::paxos::limits::MAX_DATAGRAM;
 use crate::wire::datagram::BATCH_BYTES;
 
 /// The offset of the first entry in a segment.
@@ -51,7 +51,7 @@ pub(super) const START: usize = 512;
 pub(super) const SEAL: usize = entry_space(1);
 
 /// The space reserved for records that are repeated at the start of a segment, in bytes; see
-/// [`Standing`](crate::paxos::Standing).
+/// [`Standing`](synod_paxos::Standing).
 pub(super) const STANDING: usize = entry_space(codec::LENGTH + 64);
 
 /// The default size of a segment, in bytes. When a member starts, it reads all segments that are not trimmed.
@@ -93,7 +93,7 @@ impl Scanned {
     }
 
     /// True if the head says that earlier segments are obsolete, but the process has ended before it could repeat
-    /// their [`Standing`](crate::paxos::Standing) records.
+    /// their [`Standing`](synod_paxos::Standing) records.
     pub(super) fn lacks_standing(&self) -> bool {
         self.position.oldest > FIRST && self.entries.is_empty()
     }
@@ -538,8 +538,9 @@ pub(super) fn verify(owner: &[u8], entries: &[u8], records: &[Record]) -> Result
 mod tests {
     use std::assert_matches;
 
+    use synod_paxos::{Ballot, ClientId, Command, Decree, Instance, LeaderId, RequestId, Vote};
+
     use super::*;
-    use crate::paxos::{Ballot, ClientId, Command, Decree, Instance, LeaderId, RequestId, Vote};
 
     const OWNER: &[u8] = b"somebody";
 

@@ -2,13 +2,14 @@
 
 use std::io;
 
+use synod_paxos::{Instance, Invariants, holds};
+
 use super::Snapshotter;
 use super::background::Background;
 use super::progress::Progress;
 use super::snapshot_dir::{Form, SnapshotDir, Stored};
 use super::transfer::Transfer;
 use crate::env::buggify::{Limit, Site};
-use crate::paxos::{Instance, Invariants, holds};
 
 /// The maximum number of snapshots for backups. While one client fetches a snapshot, the leader can write the next one.
 const MAX_BACKUPS: Limit = Limit::new(2, Site::OneBackup, 1);

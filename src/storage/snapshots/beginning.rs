@@ -15,14 +15,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use synod_machine::Machine;
+use synod_paxos::executor::Sessions;
+use synod_paxos::learner::Learner;
+use synod_paxos::log_time::Stamp;
+use synod_paxos::{AnyStateMachine, Command, Decree, Epoch, Instance, Retention, Snapshot};
+
 use super::Origin;
 use super::snapshot_dir::{Observer, SnapshotError, SnapshotFile, Stored};
-use crate::machine::Machine;
 use crate::membership::identity::{ClusterId, ClusterIdentity, StateDigest};
-use crate::paxos::executor::Sessions;
-use crate::paxos::learner::Learner;
-use crate::paxos::log_time::Stamp;
-use crate::paxos::{AnyStateMachine, Command, Decree, Epoch, Instance, Retention, Snapshot};
 use crate::storage::history_hash::Chain;
 
 /// No cluster that begins with a given state decides an instance below this one.
@@ -151,8 +152,8 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     use super::*;
+    use crate::fixtures::common::Temporary;
     use crate::storage::disk_machine::DiskError;
-    use crate::tests::common::Temporary;
 
     const RETENTION: Retention = Retention { lease: 8, reply_bytes: 0 };
 

@@ -6,9 +6,10 @@
 
 use std::sync::Arc;
 
+use synod_paxos::{AnyStateMachine, Instance, PAXOS, RestoreError, Snapshot, StateMachine};
+
 use super::snapshot_dir::{Form, LastStateError, SnapshotDir, SnapshotFile, Stored};
 use crate::env::buggify::Site;
-use crate::paxos::{AnyStateMachine, Instance, PAXOS, RestoreError, Snapshot, StateMachine};
 
 pub const PREFIX: &str = "checkpoint-";
 

@@ -3,10 +3,11 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use synod_paxos::{Instance, Invariants, holds};
+
 use super::background::Background;
 use super::progress::{Progress, Task, Trouble};
 use super::snapshot_dir::{SnapshotDir, Stored};
-use crate::paxos::{Instance, Invariants, holds};
 use crate::storage::disk_machine::OnDisk;
 
 /// A failed compaction is reported for this long. It is tried again only with the next snapshot, so a cluster without

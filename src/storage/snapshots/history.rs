@@ -11,13 +11,14 @@
 use std::io;
 use std::ops::Range;
 
+use synod_paxos::spans::Spans;
+use synod_paxos::{Block, Instance};
+
 use super::increment;
 use super::progress::Progress;
 use super::snapshot_dir::{Form, SnapshotDir, SnapshotError};
 use crate::env::buggify::{Limit, Site};
 use crate::env::folder::Folder;
-use crate::paxos::spans::Spans;
-use crate::paxos::{Block, Instance};
 
 const PREFIX: &str = "history-";
 

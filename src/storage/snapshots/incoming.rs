@@ -4,6 +4,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
+use synod_paxos::{Instance, RestoreError};
 
 use super::Snapshotter;
 use super::background::Background;
@@ -11,7 +12,6 @@ use super::progress::{Progress, Task, TaskProgress, Trouble};
 use super::snapshot_dir::{Form, SnapshotDir, SnapshotError, Stored};
 use super::transfer::{Fetch, LONGEST_WAIT, Transfer};
 use crate::env::buggify::{Buggify, Limit, Site};
-use crate::paxos::{Instance, RestoreError};
 
 /// The pause after a restore has failed. It doubles with each further failure, up to [`MAX_RESTORE_PAUSE`].
 const FIRST_RESTORE_PAUSE: Limit<Duration> =

@@ -18,15 +18,15 @@ use std::ops::Range;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use synod_base::codec;
+use synod_base::codec::checksum::crc;
+use synod_paxos::spans::{ALL, Spans, places, span};
+use synod_paxos::{Block, Instance};
 
 use super::snapshot_dir::{SnapshotDir, SnapshotError, read};
-use crate::codec;
-use crate::codec::checksum::crc;
 use crate::env::buggify::{Limit, Site};
 use crate::env::folder::Folder;
 use crate::membership::identity::ClusterDigest;
-use crate::paxos::spans::{ALL, Spans, places, span};
-use crate::paxos::{Block, Instance};
 
 pub const PREFIX: &str = "increment-";
 const MAGIC: &[u8; 4] = b"syni";

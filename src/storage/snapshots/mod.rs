@@ -37,6 +37,9 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use synod_paxos::spans::Spans;
+use synod_paxos::{Block, Instance, Invariants, Snapshot, holds};
+
 use self::background::Background;
 use self::backups::Backup;
 pub use self::beginning::BEGINNING;
@@ -63,11 +66,9 @@ pub use self::transfer::{Fetch, Transfer};
 use super::history_hash::Chain;
 use crate::env::buggify::{Limit, Site};
 use crate::env::histogram::Histogram;
-use crate::paxos::spans::Spans;
-use crate::paxos::{Block, Instance, Invariants, Snapshot, holds};
 
 /// The time after which a leader tries again to write a snapshot, if the first attempt has failed.
-pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
+pub const RETRY_AFTER: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Limit<Duration> =
     Limit::new(RETRY_AFTER, Site::EarlySnapshotRetries, Duration::from_millis(100));
 

@@ -10,8 +10,9 @@
 //! member program:synod-etcd
 //! ```
 
+use synod_paxos::AnyStateMachine;
+
 use crate::membership::identity::{ClusterIdentity, Founder};
-use crate::paxos::AnyStateMachine;
 
 const MACHINE: &str = "machine:";
 const PROGRAM: &str = "program:";

@@ -6,12 +6,12 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use stateright::actor::Id;
+use synod_paxos::{Instance, Invariants, holds};
 
 use super::Snapshotter;
 use super::snapshot_dir::Form;
 use super::transfer::{MAX_PIECES, MOST, PIECE_SIZE, Transfer};
 use crate::membership::party::Party;
-use crate::paxos::{Instance, Invariants, holds};
 
 /// The maximum number of clients that wait for pieces. Further ones must ask again.
 const MAX_CLIENTS: usize = 64;

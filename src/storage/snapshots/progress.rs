@@ -5,7 +5,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::text::grouped;
+use synod_base::text::grouped;
 
 /// The progress of a background thread, which the thread shares with its leader.
 #[derive(Debug, Default)]

@@ -22,29 +22,29 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
+use synod_base::codec::{self, DecodeError};
+use synod_base::text::grouped;
+use synod_paxos::executor::Sessions;
+use synod_paxos::learner::Learner;
+use synod_paxos::log_time::Stamp;
+use synod_paxos::spans::Spans;
+use synod_paxos::{
+    AnyStateMachine, Block, Epoch, Instance, Outdated, RestoreError, Retention, Snapshot,
+};
 use thiserror::Error;
 
 use super::origin::Origin;
 use super::progress::{Progress, ProgressLog, Task, TaskProgress};
 use super::transfer::LONGEST_WAIT;
 use super::{checkpoint, history, increment};
-use crate::codec::{self, DecodeError};
 use crate::env::Environment;
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::{Directory, Folder, Medium, UNFINISHED};
 use crate::env::histogram::Histogram;
 use crate::env::panics::holding_panics;
 use crate::membership::identity::{ClusterIdentity, NoIdentity, StateDigest};
-use crate::paxos::executor::Sessions;
-use crate::paxos::learner::Learner;
-use crate::paxos::log_time::Stamp;
-use crate::paxos::spans::Spans;
-use crate::paxos::{
-    AnyStateMachine, Block, Epoch, Instance, Outdated, RestoreError, Retention, Snapshot,
-};
 use crate::storage::disk_machine::OnDisk;
 use crate::storage::history_hash::Chain;
-use crate::text::grouped;
 
 /// The prefix in the file names of snapshots.
 pub const PREFIX: &str = "snapshot-";
@@ -910,7 +910,7 @@ impl Iterator for Pieces<'_> {
 #[cfg(all(test, feature = "full"))]
 mod tests {
     use super::*;
-    use crate::tests::common::{Temporary, identity_of};
+    use crate::fixtures::common::{Temporary, identity_of};
 
     #[test]
     fn a_restore_counts_its_bytes_and_ends_when_it_is_told_to() {

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
+use synod_paxos::{Instance, Invariants, holds};
 
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::Medium;
-use crate::paxos::{Instance, Invariants, holds};
 use crate::read_ahead::ReadAhead;
 use crate::wire::{Framed, Kind};
 

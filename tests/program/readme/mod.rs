@@ -45,13 +45,13 @@ const NOT_RUN: [(&str, &str); 19] = [
     ("cargo install --path . --locked", "it writes into the user's folder"),
     ("cargo test", "that is what runs this test"),
     ("synod check", "minutes; tests/program/check.rs checks the systems that take seconds"),
-    ("synod check member-crashes", "minutes; .ci/deep runs it"),
+    ("synod check member-crashes", "minutes; .ci/release runs it"),
     ("synod mutants", "seconds to minutes; tests/program/check.rs hunts for all faults"),
-    ("synod mutants --refinement", "minutes; tests/library/refinement.rs"),
-    ("synod prove --sensitivity", "half a minute; tests/library/proof"),
+    ("synod mutants --refinement", "minutes; model/paxos/tests/refinement.rs"),
+    ("synod prove --sensitivity", "half a minute; proofs/tests"),
     ("synod prove --solver z3 --solver cvc5", "needs solvers that a fresh machine has not"),
-    ("synod check --refinement", "minutes; tests/library/refinement.rs"),
-    ("synod check --refinement --backend explicit heartbeats", "a minute; .ci/deep runs it"),
+    ("synod check --refinement", "minutes; model/paxos/tests/refinement.rs"),
+    ("synod check --refinement --backend explicit heartbeats", "a minute; .ci/release runs it"),
     ("synod explore ...", "serves a browser until it is stopped"),
     ("synod simulate --mutants", "minutes; tests/library/simulation.rs looks for some"),
     (
@@ -65,7 +65,7 @@ const NOT_RUN: [(&str, &str); 19] = [
         "minutes, and writes into the repository; tests/program/check.rs",
     ),
     ("synod check --compare-stock dueling", "ten seconds; tests/program/check.rs"),
-    ("synod check swarm member-everything", "a minute; tests/library/model"),
+    ("synod check swarm member-everything", "a minute; model/paxos/tests/model"),
     ("synod bench engine --plot engine.svg", "minutes; tests/program/cli.rs runs it with a limit"),
 ];
 

@@ -20,8 +20,8 @@ use stateright::actor::{
 
 pub(super) use self::rows::envelopes;
 use super::{Checkable, History};
-use crate::model::checker::engine::universe::Within;
-use crate::model::checker::engine::weight::{ENTRY, Index, Scale};
+use crate::engine::universe::Within;
+use crate::engine::weight::{ENTRY, Index, Scale};
 
 pub(super) type Action<A> =
     ActorModelAction<<A as Actor>::Msg, <A as Actor>::Timer, <A as Actor>::Random>;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use stateright::actor::{ActorModelState, Envelope, Network, RandomChoices, Timers};
 
 use super::{Kind, Local, NO_MESSAGE, Same, Tables};
-use crate::model::checker::actors::property::{FactObserver, Part};
-use crate::model::checker::actors::{Checkable, History};
-use crate::model::checker::engine::observe::{FactsId, Monitor, NO_FACTS, Observer};
+use crate::actors::property::{FactObserver, Part};
+use crate::actors::{Checkable, History};
+use crate::engine::observe::{FactsId, Monitor, NO_FACTS, Observer};
 
 impl<A: Checkable, C, H: History> Tables<'_, A, C, H> {
     /// Returns the row of a state.

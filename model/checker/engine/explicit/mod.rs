@@ -62,7 +62,6 @@ enum Stop {
 
 /// Visits all reachable states, and packs each state into the shortest machine word that is long enough. Each monitor
 /// counts the states or steps that it has judged.
-#[cfg(test)]
 pub fn explore<A: CheckableActor, O: Observer<A>>(
     universe: &mut Universe<A>,
     watches: &mut [Monitor<A, O>],

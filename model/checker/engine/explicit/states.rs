@@ -6,7 +6,7 @@
 use std::hash::Hash;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::model::checker::engine::local_states::{LocalStateId, State};
+use crate::engine::local_states::{LocalStateId, State};
 
 pub trait Word: Copy + Ord + Hash + Send + Sync + std::fmt::Debug {
     /// The number of bits of the word that can be used. One bit of the word stays unused, so that no state has the same

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::Symbolic;
-use crate::model::checker::engine::diagram::{Diagram, END, Node};
-use crate::model::checker::engine::observe::{Monitor, Observer};
-use crate::model::checker::engine::run::LocalConfiguration;
-use crate::model::checker::engine::universe::{
+use crate::engine::diagram::{Diagram, END, Node};
+use crate::engine::observe::{Monitor, Observer};
+use crate::engine::run::LocalConfiguration;
+use crate::engine::universe::{
     CheckableActor, CoreId, MessageId, NOTHING, Outcome, Stimulus, UniverseError,
 };
 

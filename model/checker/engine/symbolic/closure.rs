@@ -15,11 +15,11 @@ use stateright::actor::Actor;
 
 use super::Symbolic;
 use super::moves::{Offered, Offers};
-use crate::model::checker::engine::diagram::{Cache, Diagram, EMPTY, END, Node, Value, Variable};
-use crate::model::checker::engine::universe::{
+use crate::engine::diagram::{Cache, Diagram, EMPTY, END, Node, Value, Variable};
+use crate::engine::universe::{
     CheckableActor, CoreId, MessageId, NOTHING, Outcome, SetId, Universe,
 };
-use crate::model::checker::engine::weight::Index;
+use crate::engine::weight::Index;
 
 /// A step as the variables below the actor's core see it. A field that no longer matters has the value that it has in
 /// [`Step::NONE`].

@@ -5,12 +5,10 @@ use std::collections::BTreeSet;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{Progress, Symbolic};
-use crate::model::checker::engine::diagram::{Diagram, EMPTY, END, Edge, Node, Value, Variable};
-use crate::model::checker::engine::observe::{FactsId, Judged, Monitor, NO_FACTS, Observer, Scope};
-use crate::model::checker::engine::run::{
-    LocalConfiguration, Run, RunStep, cuts_of_start, step_between,
-};
-use crate::model::checker::engine::universe::{CheckableActor, UniverseError};
+use crate::engine::diagram::{Diagram, EMPTY, END, Edge, Node, Value, Variable};
+use crate::engine::observe::{FactsId, Judged, Monitor, NO_FACTS, Observer, Scope};
+use crate::engine::run::{LocalConfiguration, Run, RunStep, cuts_of_start, step_between};
+use crate::engine::universe::{CheckableActor, UniverseError};
 
 impl<A: CheckableActor> Symbolic<'_, A> {
     /// Judges all states of the set, and returns true if the observer finds something in any of them. Values with the

@@ -23,12 +23,10 @@
 //! | `alone` | the steps of one actor, whatever the states of the others |
 //! | `pairs` | the marks that some state has together |
 
-#[cfg(feature = "full")]
 mod alone;
 mod closure;
 mod judge;
 mod moves;
-#[cfg(feature = "full")]
 mod pairs;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,11 +39,9 @@ use num_bigint::BigUint;
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use stateright::actor::Actor;
 
-#[cfg(feature = "full")]
 pub use self::alone::Alone;
 use self::closure::{Closure, Shared};
 use self::moves::Offers;
-#[cfg(feature = "full")]
 pub use self::pairs::Marks;
 use super::diagram::{Cache, Diagram, EMPTY, END, Node, Value, Variable};
 use super::universe::{
@@ -148,13 +144,11 @@ impl<'u, A: CheckableActor> Symbolic<'u, A> {
     }
 
     /// Collects garbage all the time, so that small tests exercise it.
-    #[cfg(test)]
     pub fn collect_often(&mut self) {
         (self.collect_after, self.collect_at) = (1, 0);
     }
 
     /// Returns the set without one of its states, which the number picks.
-    #[cfg(test)]
     pub fn without_one(&mut self, states: Node, mut pick: usize) -> Node {
         let (mut node, mut path) = (states, Vec::new());
         while node != END {

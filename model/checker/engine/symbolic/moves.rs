@@ -10,9 +10,9 @@ use indexmap::IndexSet;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use super::{EnvironmentId, Symbolic};
-use crate::model::checker::engine::diagram::{EMPTY, END, Live, Node, Variable};
-use crate::model::checker::engine::universe::{CheckableActor, CoreId, MessageId, Outcome, SetId};
-use crate::model::checker::engine::weight::ENTRY;
+use crate::engine::diagram::{EMPTY, END, Live, Node, Variable};
+use crate::engine::universe::{CheckableActor, CoreId, MessageId, Outcome, SetId};
+use crate::engine::weight::ENTRY;
 
 /// Sets of messages, each with its outbox, in the order of the outboxes from the top down.
 type Notes = Vec<(Variable, SetId)>;

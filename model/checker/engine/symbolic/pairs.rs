@@ -3,8 +3,8 @@
 use rustc_hash::FxHashMap;
 
 use super::Symbolic;
-use crate::model::checker::engine::diagram::{EMPTY, END, Node};
-use crate::model::checker::engine::universe::{CheckableActor, CoreId, MessageId, Universe};
+use crate::engine::diagram::{EMPTY, END, Node};
+use crate::engine::universe::{CheckableActor, CoreId, MessageId, Universe};
 
 /// A set of marks, with one bit for each. A state has the marks of its cores and of its sent messages.
 pub type Marks = u32;

@@ -1,12 +1,12 @@
 //! Probes an acceptor, in each epoch that it serves.
 
 use stateright::actor::Id;
-
-use super::{AGAIN, Subject, unless};
-use crate::model::checker::engine::observe::Judged;
-use crate::paxos::{
+use synod_checker::engine::observe::Judged;
+use synod_paxos::{
     Ballot, Batch, Decree, DiskId, Instance, Members, Message, Role, State, Vote, acceptor,
 };
+
+use super::{AGAIN, Subject, unless};
 
 /// A leader whose ballot the acceptor must not refuse, and an instance that the acceptor has not trimmed.
 struct Case<'s> {

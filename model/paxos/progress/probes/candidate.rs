@@ -1,8 +1,9 @@
 //! Probes a candidate.
 
+use synod_checker::engine::observe::Judged;
+use synod_paxos::{Message, Timer};
+
 use super::{ProbedLeader, Subject, unless};
-use crate::model::checker::engine::observe::Judged;
-use crate::paxos::{Message, Timer};
 
 pub(crate) fn asks_again(subject: Subject) -> Judged<String> {
     let Some((candidate, ballot)) = ProbedLeader::candidate(subject) else {

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use synod_checker::engine::observe::Judged;
+use synod_paxos::{Ballot, Decree, Instance, Message, Snapshot, Stance, Timer};
+
 use super::{AGAIN, ProbedLeader, Subject, unless, verdict};
-use crate::model::checker::engine::observe::Judged;
-use crate::paxos::{Ballot, Decree, Instance, Message, Snapshot, Stance, Timer};
 
 pub(crate) fn applies_backlog(mut subject: Subject) -> Judged<String> {
     let end = |subject: &Subject| subject.leader().map(|it| it.learner().first_unchosen());

@@ -11,13 +11,13 @@ pub(super) mod primary;
 pub(super) mod queue;
 
 use stateright::actor::Id;
-
-use super::unbounded::{CLIENT, CLIENT_NUMBER, Reaction, Subject};
-use crate::model::checker::engine::observe::Judged;
-use crate::paxos::{
+use synod_checker::engine::observe::Judged;
+use synod_paxos::{
     AcceptorId, Ballot, Batch, ClientId, Command, Instance, Members, Message, RequestId, Stance,
     Timer, leader,
 };
+
+use super::unbounded::{CLIENT, CLIENT_NUMBER, Reaction, Subject};
 
 /// How often a probe lets an actor do what it must do again and again.
 const AGAIN: usize = 2;
@@ -40,7 +40,7 @@ impl ProbedLeader {
     fn of(subject: Subject) -> Option<Self> {
         let epoch = subject.leader()?.epoch().number;
         let members = subject.members()?;
-        let is_founder = subject.node().leader_setup()?.disk == crate::paxos::DiskId::FOUNDER;
+        let is_founder = subject.node().leader_setup()?.disk == synod_paxos::DiskId::FOUNDER;
         let is_named = members.leader_at(subject.id()).is_some() && (epoch > 0 || is_founder);
         is_named.then_some(ProbedLeader { subject, members, epoch })
     }

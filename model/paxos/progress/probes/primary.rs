@@ -1,8 +1,9 @@
 //! Probes a primary at the end of its log.
 
+use synod_checker::engine::observe::Judged;
+use synod_paxos::{Ballot, Batch, Message, Timer};
+
 use super::{MAX_INSTANCES, ProbedLeader, Subject, unless};
-use crate::model::checker::engine::observe::Judged;
-use crate::paxos::{Ballot, Batch, Message, Timer};
 
 /// Follows the primary through all its gaps. No timer is needed to fill one.
 pub(crate) fn proposes_gaps(subject: Subject) -> Judged<String> {

@@ -1,8 +1,9 @@
 //! Probes what a leader does with its queue and its log, by letting it have everything decided that it proposes.
 
+use synod_checker::engine::observe::Judged;
+use synod_paxos::{Ballot, RequestId};
+
 use super::{MAX_INSTANCES, ProbedLeader, Subject, unless, verdict};
-use crate::model::checker::engine::observe::Judged;
-use crate::paxos::{Ballot, RequestId};
 
 /// A primary that has had all its proposals decided.
 struct Drained {

@@ -26,6 +26,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quinn_proto::{ConnectionHandle, Endpoint, TransportConfig};
 use smallvec::SmallVec;
+use synod_paxos::{Invariants, holds};
 
 use super::accepted::{Accepted, MAX_ESTABLISHED, MAX_UNFINISHED};
 use super::config::{INITIAL_ROUND_TRIP, Settings};
@@ -37,7 +38,6 @@ use super::initials::Initials;
 use super::queue::{Lane, MAX_WAIT, SendQueue, Ticket, Waiting};
 use super::{Addressee, Output};
 use crate::env::earlier;
-use crate::paxos::{Invariants, holds};
 use crate::wire::Kind;
 use crate::wire::datagram::Datagram;
 use crate::wire::keys::{Access, Quota};

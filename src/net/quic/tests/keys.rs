@@ -1,10 +1,10 @@
 //! Tests that only the owners of a valid key send and read frames.
 
 use proptest::prelude::*;
+use synod_paxos::limits::MAX_DATAGRAM;
 
 use super::*;
 use crate::net::quic::ids::is_initial;
-use crate::paxos::limits::MAX_DATAGRAM;
 use crate::wire::keys::Quota;
 
 #[test]

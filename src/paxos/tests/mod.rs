@@ -1,0 +1,12 @@
+//! Tests of single actors. Most are [`conversations`]; the others need large or random messages, or a state machine.
+
+#![expect(clippy::unwrap_used, reason = "whoever sets up a test may panic")]
+
+mod bench;
+mod conversations;
+mod laws;
+pub(crate) mod machines;
+mod panics;
+mod reads;
+mod room;
+mod senders;

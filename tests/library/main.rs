@@ -1,0 +1,46 @@
+//! Tests of the library through its internal interfaces: the journal, the host, clients, and whole clusters, most of
+//! them simulated.
+
+// So `crate::host` means the same here as in `src`.
+use synod::internals::*;
+use synod::*;
+
+mod actors;
+mod applications;
+mod catch_up;
+mod cluster;
+mod configs;
+mod custom;
+mod cuts;
+mod delivery;
+mod driver;
+mod elections;
+mod encrypted;
+mod fixtures;
+mod flaky_disks;
+mod fuzz;
+mod health;
+mod hosts;
+mod journal;
+mod linear;
+mod members;
+mod memory;
+mod messages;
+mod overload;
+mod peers;
+mod pieces;
+mod primary;
+mod recording;
+mod recovery;
+mod references;
+mod script;
+mod setups;
+mod shares;
+mod simulation;
+mod slow_machines;
+mod snapshots;
+mod speed;
+mod stalls;
+mod stories;
+mod unlike;
+mod versions;
