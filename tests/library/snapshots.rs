@@ -12,7 +12,6 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use proptest::prelude::*;
 use stateright::actor::Id;
 use synod_machine::kv::{KvCommand, KvStore};
-use synod_paxos::Block;
 use synod_paxos::executor::Sessions;
 use synod_paxos::learner::Learner;
 use synod_paxos::spans::Spans;
