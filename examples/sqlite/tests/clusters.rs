@@ -7,6 +7,7 @@ use synod::lab::Simulation;
 use synod_sqlite::Sqlite;
 
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn sqlite_survives_all_faults() {
     let bank = bank::Bank(AnyStateMachine::on_disk(Sqlite::open));
     let report = Simulation::new(bank).comparing([bank::BALANCES]).run(0..20).unwrap();
