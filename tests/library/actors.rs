@@ -311,6 +311,7 @@ fn as_on_diagrams(mut state: State<()>) -> State<()> {
 }
 
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn diagrams_agree_with_the_search_state_by_state() {
     let failed = AtomicU64::new(0);
     let outcome = runner(200).run(&(toys(false), 0..4usize), |(toys, crashes)| {

@@ -218,6 +218,7 @@ fn a_log_that_a_new_primary_has_learned_in_tiny_parts_reaches_the_followers_in_f
 }
 
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn a_member_that_was_down_waits_for_no_round_trip_after_each_answer() {
     let mut cluster = with_missed_log(Duration::ZERO);
     cluster.start(2);
@@ -225,6 +226,7 @@ fn a_member_that_was_down_waits_for_no_round_trip_after_each_answer() {
 }
 
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn a_new_member_takes_the_log_from_a_link_that_reorders() {
     let mut cluster = with_missed_log(2 * MILLI);
     cluster.start(2);

@@ -39,7 +39,7 @@ fn row<'p>(page: &'p str, name: &str) -> Vec<&'p str> {
 /// Most checks run out of memory. The page lists these checks, and claims nothing about their systems, or about all
 /// systems together.
 #[test]
-#[ignore = "long: .ci/run runs it"]
+#[ignore = "slow: .ci/deep runs it"]
 fn a_table_claims_nothing_of_checks_that_died() {
     if !IS_LINUX {
         return eprintln!("left out: macOS does not limit the memory of a process");
@@ -184,7 +184,7 @@ fn the_report_says_how_much_each_property_has_judged() {
 }
 
 #[test]
-#[ignore = "long: .ci/run runs it"]
+#[ignore = "slow: .ci/deep runs it"]
 fn the_report_names_the_properties_that_a_back_end_cannot_judge() {
     let stock = synod(&["check", "leader-crash", "--backend", "stock", "--json"]);
     let steps = synod(&["check", "gap", "--refinement", "--backend", "symbolic", "--json"]);

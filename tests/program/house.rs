@@ -240,7 +240,8 @@ fn no_test_is_skipped_or_sleeps() {
     files.retain(|(path, _)| !path.ends_with(file!()));
     for (path, text) in files {
         let is_of_program = path.ancestors().any(|folder| folder.ends_with("tests/program"));
-        let text = if is_of_program { text.replace(LONG, "") } else { text.replace(SLOW, "") };
+        let is_of_checks = path.ends_with("prove.rs") || path.ends_with("check.rs");
+        let text = text.replace(if is_of_program && !is_of_checks { LONG } else { SLOW }, "");
         assert_eq!(offences(&text, &forbidden), [""; 0], "{}", path.display());
     }
 }

@@ -65,7 +65,7 @@ fn the_specification_names_what_upholds_it() {
 }
 
 #[test]
-#[ignore = "long: .ci/run runs it"]
+#[ignore = "slow: .ci/deep runs it"]
 fn everything_is_needed_and_every_fault_is_found() {
     let output = prove(&["--sensitivity"]);
     assert_eq!(output.status.code(), Some(0));
@@ -144,7 +144,7 @@ fn impossible_arguments_are_refused() {
 }
 
 #[test]
-#[ignore = "long: .ci/run runs it"]
+#[ignore = "slow: .ci/deep runs it"]
 fn every_question_is_written_into_a_file() {
     let folder = Folder::new("prove-files");
     let into = folder.join("a/b").display().to_string();
@@ -169,7 +169,7 @@ fn every_question_is_written_into_a_file() {
 }
 
 #[test]
-#[ignore = "long: .ci/run runs it"]
+#[ignore = "slow: .ci/deep runs it"]
 fn a_solver_that_is_right_agrees() {
     let folder = Folder::new("prove-right");
     let output = prove(&["--solver", &solver(&folder, "z3", RIGHT), "--json"]);
@@ -180,7 +180,7 @@ fn a_solver_that_is_right_agrees() {
 }
 
 #[test]
-#[ignore = "long: .ci/run runs it"]
+#[ignore = "slow: .ci/deep runs it"]
 fn a_solver_that_disagrees_or_does_not_know_fails() {
     let folder = Folder::new("prove-wrong");
     let wrong = solver(&folder, "wrong", "echo sat");
@@ -206,7 +206,7 @@ fn a_solver_that_disagrees_or_does_not_know_fails() {
 
 /// The solver has started a child process, which must be stopped too. All other queries get their answers.
 #[test]
-#[ignore = "long: .ci/run runs it"]
+#[ignore = "slow: .ci/deep runs it"]
 fn a_solver_that_hangs_is_stopped() {
     let folder = Folder::new("prove-hangs");
     let does = format!("case \"$text\" in '; always: agreement'*) sleep 100;; esac\n{RIGHT}");
@@ -227,7 +227,7 @@ fn the_example_of_a_new_proposal_is_a_natural_one() {
 }
 
 #[test]
-#[ignore = "long: .ci/run runs it"]
+#[ignore = "slow: .ci/deep runs it"]
 fn a_solver_that_always_hangs_is_soon_given_up() {
     let folder = Folder::new("prove-never");
     let output = prove(&["--solver", &solver(&folder, "never", "sleep 100"), "--timeout", "1"]);

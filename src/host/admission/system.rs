@@ -454,6 +454,7 @@ fn check(universe: Universe<Role>, examples: &[Sign]) -> String {
 }
 
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn only_one_journal_of_a_founder_takes_part_however_few_it_has_met() {
     let strangers = Universe::new(roles(Change::Move, false), Faults::NONE).unwrap();
     assert_eq!(check(strangers, &[Sign::WrongDiskIsRefused]), "86803111");
