@@ -95,6 +95,7 @@ impl Found {
         Found { run, steps, property, ..nothing }
     }
 
+    #[cfg(feature = "page")]
     pub(super) fn needing_a_lost_message(self, property: &'static str) -> Self {
         Found { property, needs_lost: true, ..self }
     }
