@@ -159,7 +159,7 @@ impl Crashes {
 /// The effort of visiting all states of a system on two processor cores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effort {
-    /// The check of this system takes seconds, so it is part of `cargo test`.
+    /// The check of this system takes seconds, so a plain `synod check` includes it.
     Seconds,
     /// The check of this system takes minutes, so only `synod check --all` includes it.
     Minutes,

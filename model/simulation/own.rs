@@ -25,7 +25,7 @@ use crate::model::lab::chaos::workload::Workload;
 /// **The faults of disks do not reach the machine's files:** nothing is torn, lost or full there, and it is never killed
 /// within a call. [`Chaos`](super::super::lab::Chaos) kills real processes.
 ///
-/// ```
+/// ```no_run
 /// use synod::lab::{Simulation, StoreWorkload};
 ///
 /// // Your `Workload` has your machine, and makes up the commands of clients.

@@ -213,6 +213,10 @@ fn all_systems_that_take_seconds_are_exhausted() {
     quick.retain(|system| system["quick"] == true);
     // The library's test of the pairs of features exhausts these, and asks the same of them.
     quick.retain(|system| !system["name"].as_str().unwrap().starts_with("member-"));
+    // These take two fifths of the time. `.ci/deep systems` exhausts them.
+    quick.retain(|system| {
+        system["name"] != "read-inherited" && system["name"] != "void-and-snapshot"
+    });
     let names = quick.iter().map(|system| system["name"].as_str().unwrap());
     let check = ["check", "--backend", "symbolic", "--json"];
     let output = synod(&check.into_iter().chain(names).collect::<Vec<_>>());

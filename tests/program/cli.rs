@@ -406,6 +406,7 @@ fn every_command_says_that_its_output_is_lost_and_lets_its_reader_go_away() {
 /// When the followed leader ends, `synod log --follow` switches to another leader at once. The command must not wait
 /// for the dead leader, because its time limit is longer than this test may take.
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn the_history_is_followed_until_nobody_reads_it_whichever_leader_dies() {
     let mut running = Running::start("follower");
     for line in ["log --follow", "log --follow --json"] {

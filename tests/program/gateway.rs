@@ -79,6 +79,7 @@ impl Gateway {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_pipeline_is_answered_in_order_and_an_unknown_outcome_leaves_it_open() {
     let (cluster, log) = (Cluster::new("gateway"), Log::new());
     let (members, long) = (cluster.start(&log), "x".repeat(32_700));

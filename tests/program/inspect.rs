@@ -108,6 +108,7 @@ fn the_contents_of_a_journal_are_shown() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn damage_torn_writes_and_missing_files_are_named() {
     let cluster = Cluster::new("inspect-damaged");
     let path = written(&cluster);

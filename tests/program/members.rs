@@ -133,6 +133,7 @@ fn a_change_that_would_stop_the_cluster_is_refused() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_member_that_still_runs_gets_no_address_of_another_process() {
     let (cluster, log) = (Cluster::new("runs-twice"), Log::new());
     let _members = cluster.start(&log);
@@ -326,6 +327,7 @@ fn an_upgrade_can_be_undone_until_all_members_have_it_and_no_request_fails() {
 
 /// The survivor has one key in its snapshot, and the other only in a vote of the next epoch.
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_new_cluster_has_all_that_the_survivor_had() {
     let (cluster, log) = (Cluster::new("recovered"), Log::new());
     let mut members = cluster.start(&log);

@@ -37,6 +37,7 @@ fn with_bind(file: String, ip: &str) -> String {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_log_whose_end_no_quorum_confirms_does_not_pass_for_complete() {
     let (cluster, log) = (Cluster::new("unconfirmed"), Log::new());
     let mut members = cluster.start(&log);
@@ -51,6 +52,7 @@ fn a_log_whose_end_no_quorum_confirms_does_not_pass_for_complete() {
 /// The host name of one member does not resolve, so this member is down. The other members start, and all commands
 /// work. After the file is corrected, the member returns, and the others need not restart.
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_name_without_an_address_stops_nobody_else() {
     let (cluster, log) = (Cluster::new("nameless"), Log::new());
     let members = cluster.start(&log);

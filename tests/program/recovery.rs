@@ -43,6 +43,7 @@ fn begins_with(cluster: &Cluster, name: &str, colour: &str) {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_new_cluster_has_all_data_after_the_loss_of_one_disk_or_of_a_majority() {
     let (cluster, log) = (Cluster::new("lost-disks"), Log::new());
     let mut members = cluster.start(&log);

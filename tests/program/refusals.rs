@@ -127,6 +127,7 @@ fn wait_until_all_are_remembered(cluster: &Cluster) {
 
 /// The other members remember this member's journal, and continue without the member.
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_member_that_has_lost_its_disk_or_has_an_older_copy_is_refused_by_the_others() {
     let (cluster, log) = (Cluster::new("lost"), Log::new());
     let mut members = cluster.start(&log);

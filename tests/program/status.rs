@@ -140,6 +140,7 @@ fn a_watched_cluster_shows_what_it_does_in_a_second() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn on_a_terminal_the_verdict_has_a_colour_unless_none_is_wanted() {
     let cluster = Cluster::new("colours");
     let mut members = cluster.start(&Log::new());

@@ -130,6 +130,7 @@ fn primary(cluster: &Cluster) -> String {
 /// The program prints the id of a request whose outcome is unknown. The option `--again` repeats the request with this
 /// id.
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_put_whose_outcome_is_unknown_is_asked_again_by_its_name_and_done_once() {
     let cluster = Cluster::new("again");
     // The primary must not step down before the request arrives.
