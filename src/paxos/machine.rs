@@ -482,6 +482,51 @@ mod tests {
         assert!(AnyStateMachine::default().restored(b"a").is_err());
     }
 
+    /// Always wants the commands 0, 1, 2 and so on, and replies with the version that it is told.
+    #[derive(Clone)]
+    struct Eager;
+
+    impl StateMachine for Eager {
+        fn apply(&mut self, _: &[u8]) -> Vec<u8> {
+            unreachable!("it has `apply_at`")
+        }
+
+        fn apply_at(&mut self, context: Context, _: &[u8], reply: &mut Vec<u8>) {
+            reply.push(context.version as u8);
+        }
+
+        fn all_due(&self, _: Duration) -> impl Iterator<Item = Vec<u8>> {
+            (0..).map(|number| vec![number])
+        }
+
+        fn version() -> u32 {
+            2
+        }
+
+        fn snapshot(&self) -> Vec<u8> {
+            Vec::new()
+        }
+
+        fn restore(_: &[u8]) -> Result<Self, RestoreError> {
+            Ok(Eager)
+        }
+    }
+
+    #[test]
+    fn nothing_is_due_by_default_and_no_more_than_is_asked_for() {
+        let bytes = 2 * any::LEAST_DUE;
+        assert!(AnyStateMachine::new(Echo::default()).due(1, bytes).is_empty());
+        assert_eq!(AnyStateMachine::new(Eager).due(1, bytes), [[0], [1]]);
+    }
+
+    #[test]
+    fn a_command_is_told_the_active_version() {
+        let mut machine = AnyStateMachine::new(Eager).with_active(1);
+        let context = Context::new(Instance(0), Duration::ZERO);
+        let answer = machine.execute(context, Command::due(&[], Instance(0)).view());
+        assert_eq!(answer, Ok(Answer::Reply([1].into())));
+    }
+
     #[test]
     fn a_reply_that_is_too_long_is_not_sent() {
         let mut machine = AnyStateMachine::new(Echo::default());

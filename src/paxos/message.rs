@@ -880,6 +880,29 @@ mod tests {
         assert_eq!(ballot(2, 0).to_string(), "2.L1");
     }
 
+    /// The executor would take a command under an earlier name for a repetition.
+    #[test]
+    fn the_own_commands_of_primaries_have_names_of_their_own_and_need_no_answers() {
+        let end = Instance(3);
+        let commands = [
+            Command::elected(&[], ballot(1, 0), end),
+            Command::elected(&[], ballot(1, 1), end),
+            Command::elected(&[], ballot(2, 0), end),
+            Command::tick(9, end).stamped(None),
+            Command::tick(9, end).stamped(Some(5)),
+            Command::tick(9, end),
+            Command::due(&[], end),
+        ];
+        for (place, command) in commands.iter().enumerate() {
+            assert!(command.view().is_reserved() && !command.view().is_local_read());
+            assert_eq!(command.acknowledged, command.id.sequence);
+            assert!(
+                commands[..place].iter().all(|earlier| earlier.id != command.id),
+                "{command:?}"
+            );
+        }
+    }
+
     #[test]
     fn rounds_that_have_run_out_give_no_ballot() {
         assert_eq!(Ballot::next(LeaderId(0), u32::MAX, Ballot::NONE), None);

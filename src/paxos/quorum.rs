@@ -395,6 +395,12 @@ mod tests {
         members.iter().map(|a| AcceptorId(*a)).collect()
     }
 
+    /// The explorer shows states in this form.
+    #[test]
+    fn a_set_is_shown_by_the_names_of_its_acceptors() {
+        assert_eq!(format!("{:?}", [set(&[0, 2]), set(&[])]), "[A1 and A3, nobody]");
+    }
+
     #[test]
     fn the_same_acceptor_twice_is_one_acceptor() {
         let twice = set(&[1, 1]);

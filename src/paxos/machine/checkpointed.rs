@@ -298,3 +298,18 @@ impl fmt::Debug for Checkpointed {
         self.machine.fmt(f)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_that_is_applied_again_gets_the_time_of_its_instance() {
+        let mut machine = Checkpointed::new(AnyStateMachine::default());
+        machine.set_time(Instance(2), 20);
+        machine.set_time(Instance(4), 40);
+        let times =
+            [1, 2, 3, 4, 5].map(|instance| machine.context(Instance(instance)).time.as_millis());
+        assert_eq!(times, [0, 20, 20, 40, 40]);
+    }
+}

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::Unknown;
 use super::*;
 use crate::executor::Executor;
-use crate::limits::{Limits, MAX_JOINED};
+use crate::limits::{Limits, MAX_COMMAND, MAX_JOINED};
 use crate::message::StoreFull;
 use crate::{Answer, Done};
 
@@ -533,4 +533,23 @@ fn late_answers_do_not_multiply_what_is_sent() {
     };
     assert!(most_sent(&PAXOS) <= Some(2));
     assert!(most_sent(&Rules { sends_on: |_, _| true, ..PAXOS }) > Some(20));
+}
+
+#[test]
+fn a_retry_goes_to_the_leader_that_the_caller_names() {
+    let (mut session, _) = asked();
+    assert_eq!(session.leaders(), usize::from(LEADERS));
+    let mut asking = Asking::default();
+    // The first retry only finds the request overdue.
+    for _ in 0..2 {
+        session.retry_at(LeaderId(2), &mut asking);
+    }
+    assert_eq!(Vec::from_iter(asking.sends.iter().map(|(leader, _)| *leader)), [LeaderId(2)]);
+}
+
+#[test]
+fn all_pieces_of_a_large_command_but_the_last_are_sent_at_once() {
+    let mut asking = Asking::default();
+    session(1).open_from_the_start().propose(vec![7; 2 * MAX_COMMAND + 1].into(), &mut asking);
+    assert_eq!(asking.sends.len(), 2);
 }

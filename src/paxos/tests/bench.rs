@@ -266,3 +266,20 @@ pub(crate) fn chosen(first: u64, decrees: &[Decree], until: u64) -> Message {
     let (first, until) = (Instance(first), Instance(until));
     Message::Chosen { first, decrees: decrees.iter().cloned().collect(), until }
 }
+
+/// Returns the epoch after a Close in this instance, with the same members.
+pub(crate) fn next_epoch(close: Instance) -> Epoch {
+    let seats = |id: fn(usize) -> _| {
+        let seat = |place| Participant { place, id: id(place.into()), disk: DiskId::FOUNDER };
+        (0..3).map(seat).collect()
+    };
+    let roster = Roster {
+        number: 1,
+        leaders: seats(leader),
+        acceptors: seats(acceptor),
+        quorums: Quorums::Majority,
+        learners: Vec::new(),
+        details: Vec::new(),
+    };
+    Epoch::after(close, &roster.encode()).unwrap()
+}

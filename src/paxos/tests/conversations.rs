@@ -289,6 +289,7 @@ impl<'a> Words<'a> {
                 primary: self.0.pop_front().map(index).map(LeaderId),
             },
             "Refused" => Message::Refused { id: self.id(), reason: self.variant() },
+            "Open" => Message::Open { number: self.id().client.number },
             "Opened" => Message::Opened(self.id().client),
             "NotOpened" => Message::NotOpened { number: self.id().client.number, primary: None },
             "Prepare" => {

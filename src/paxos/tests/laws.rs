@@ -1,4 +1,4 @@
-//! Properties that must hold for every sequence of messages.
+//! Properties that must hold for every sequence of messages, and what the checks read of an actor.
 
 use std::borrow::Cow;
 
@@ -199,4 +199,44 @@ proptest! {
             prop_assert_eq!(new.neglected(), []);
         }
     }
+}
+
+#[test]
+fn a_primary_with_too_many_open_bytes_is_noticed() {
+    let mut primary = Bench::primary(0, Limits::default());
+    for sequence in 0..3 {
+        primary.hear(client(0), request(sequence));
+    }
+    let is_within = |open_bytes| {
+        let mut setup = Setup::new(members(3, Quorums::Majority), Limits::default());
+        setup.capacities.open_bytes = open_bytes;
+        primary.as_leader().is_within(&setup).is_ok()
+    };
+    let before_the_last = 2 * Decree::size_of(Some(command(0).view()));
+    assert!(is_within(before_the_last) && !is_within(before_the_last - 1));
+}
+
+#[test]
+fn an_acceptor_remembers_how_far_the_latest_primary_knows_the_log() {
+    let mut acceptor = Bench::acceptor(Limits::default());
+    acceptor.hear(leader(1), heartbeat(ballot(2, 1), 7));
+    let vouched =
+        [ballot(2, 1), ballot(1, 0)].map(|ballot| acceptor.as_acceptor().vouched_by(ballot));
+    assert_eq!(vouched, [Instance(7), Instance(0)]);
+}
+
+#[test]
+fn a_report_names_the_switches_that_are_off() {
+    let names = Reductions::NONE.without(&[Switch::Nacks]).names();
+    assert_eq!(Vec::from_iter(names), ["refusals"]);
+}
+
+/// A journal deletes a segment once its last vote is trimmed.
+#[test]
+fn a_record_names_its_last_vote_in_any_epoch() {
+    let vote = vote(ballot(1, 0), 4, decree(0));
+    for record in [Record::Voted(vote.clone()), Record::VotedBatch(Batch::of(vote))] {
+        assert_eq!(record.in_epoch(1).last_vote(), Some(Instance(4)));
+    }
+    assert_eq!(Record::Promised(ballot(1, 0)).last_vote(), None);
 }

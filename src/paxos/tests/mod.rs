@@ -4,9 +4,11 @@
 
 mod bench;
 mod conversations;
+mod epochs;
 mod laws;
 pub(crate) mod machines;
 mod panics;
 mod reads;
 mod room;
 mod senders;
+mod snapshots;

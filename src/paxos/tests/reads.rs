@@ -2,25 +2,10 @@
 
 use std::sync::Arc;
 
+use stateright::actor::Id;
+
 use super::bench::*;
 use crate::*;
-
-/// Returns the epoch after a Close in this instance, with the same members.
-fn next_epoch(close: Instance) -> Epoch {
-    let seats = |id: fn(usize) -> _| {
-        let seat = |place| Participant { place, id: id(place.into()), disk: DiskId::FOUNDER };
-        (0..3).map(seat).collect()
-    };
-    let roster = Roster {
-        number: 1,
-        leaders: seats(leader),
-        acceptors: seats(acceptor),
-        quorums: Quorums::Majority,
-        learners: Vec::new(),
-        details: Vec::new(),
-    };
-    Epoch::after(close, &roster.encode()).unwrap()
-}
 
 /// The follower misses the Close in instance 0, and learns a void decree in instance 1. The next epoch decides that
 /// instance anew, and the read must see it.
@@ -63,4 +48,55 @@ fn the_reads_of_others_keep_out_neither_a_leader_nor_the_clients() {
         }
         assert!(!is_taken(client(1)));
     }
+}
+
+/// The answer that the log ends at this instance.
+fn index(id: RequestId, end: u64) -> Message {
+    Message::Reply {
+        id,
+        done: Done { instance: Instance(end), position: 0, answer: Answer::Reply([].into()) },
+    }
+}
+
+/// Returns a follower of L1 with an empty log. It has got this read, and L1 has said that the log has two decrees.
+fn behind_on(from: Id, read: &Command) -> Bench {
+    let mut follower = Bench::follower(1, Limits::default());
+    follower.hear(leader(0), heartbeat(ballot(1, 0), 0));
+    follower.hear(from, Message::Request(read.clone()));
+    follower.hear(leader(0), index(read.id, 2));
+    follower
+}
+
+#[test]
+fn a_follower_that_lacks_the_log_for_a_repeated_read_asks_a_relay() {
+    let read = Command::local_read(RequestId::of_read(7, 0), &[]);
+    let relayed = Message::Request(Command::relayed_read(read.id));
+    let sent = behind_on(client(0), &read).hear(client(0), Message::Request(read));
+    assert!(sent.contains(&(leader(2), relayed)), "{sent:?}");
+}
+
+#[test]
+fn a_relay_without_the_log_answers_once_for_each_answer_of_the_primary() {
+    let read = Command::relayed_read(RequestId::of_read(7, 0));
+    let answer = (leader(2), index(read.id, 2));
+    let mut relay = behind_on(leader(2), &read);
+    for is_answered in [true, false] {
+        assert_eq!(
+            relay.hear(leader(2), Message::Request(read.clone())).contains(&answer),
+            is_answered
+        );
+    }
+}
+
+#[test]
+fn a_read_waits_until_a_quorum_has_confirmed_the_primary() {
+    let mut primary = Bench::primary(0, Limits::default());
+    let id = RequestId::of_read(7, 0);
+    primary.hear(client(0), Message::Request(Command::local_read(id, &[])));
+    for number in 0..2 {
+        assert_eq!(Vec::from_iter(primary.as_leader().waiting_reads()), [(client(0), id)]);
+        primary.hear(acceptor(number), Message::Confirmed { ballot: ballot(1, 0), poll: 1 });
+    }
+    assert_eq!(primary.sent, [(client(0), index(id, 0))]);
+    assert_eq!(primary.as_leader().waiting_reads().count(), 0);
 }
