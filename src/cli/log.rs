@@ -593,8 +593,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
-
         #[test]
         fn json_is_the_command_that_was_put_in(
             made in commands(),

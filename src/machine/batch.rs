@@ -328,7 +328,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { cases: 4_000, failure_persistence: None, ..Default::default() })]
+        #![proptest_config(ProptestConfig::with_cases(4_000))]
 
         #[test]
         fn a_damaged_batch_gets_one_result_for_each_operation_or_changes_nothing(

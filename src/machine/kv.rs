@@ -658,8 +658,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
-
         /// A plain `Set` has a short way, which must end where the long one does, also for changed bytes.
         #[test]
         fn a_plain_set_is_a_batch_like_any_other(

@@ -264,7 +264,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..Default::default() })]
+        #![proptest_config(ProptestConfig::with_cases(60))]
 
         /// A shared map behaves like an ordinary map, and no clone sees the changes of another
         /// clone.

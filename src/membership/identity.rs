@@ -440,8 +440,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
-
         #[test]
         fn what_is_written_is_read(identity in identities()) {
             let text = identity.to_string();

@@ -365,8 +365,6 @@ pub(super) mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
-
         #[test]
         fn any_slice_of_a_block_is_a_list_of_decrees(
             (all, other) in (decrees(), decrees()),

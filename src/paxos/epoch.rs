@@ -267,8 +267,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
-
         #[test]
         fn changed_bytes_are_refused_or_mean_what_they_say(at: prop::sample::Index, byte: u8) {
             let mut bytes = roster(Quorums::Sizes { phase1: 1, phase2: 1 }).encode();

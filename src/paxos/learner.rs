@@ -391,8 +391,6 @@ mod tests {
     }
 
     proptest::proptest! {
-        #![proptest_config(proptest::test_runner::Config { failure_persistence: None, ..Default::default() })]
-
         /// The checked systems have only short runs. This property extends their results to long
         /// runs.
         #[test]

@@ -186,8 +186,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
-
         #[test]
         fn no_clock_lets_a_command_be_applied_twice_or_after_its_refusal(
             lease in 1..12_u64,

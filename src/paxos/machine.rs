@@ -503,6 +503,10 @@ mod tests {
             2
         }
 
+        fn upgrade(&mut self, version: u32) {
+            assert!(version > 0, "every machine begins with version 0");
+        }
+
         fn snapshot(&self) -> Vec<u8> {
             Vec::new()
         }
@@ -521,7 +525,7 @@ mod tests {
 
     #[test]
     fn a_command_is_told_the_active_version() {
-        let mut machine = AnyStateMachine::new(Eager).with_active(1);
+        let mut machine = AnyStateMachine::new(Eager).with_active(0).with_active(1);
         let context = Context::new(Instance(0), Duration::ZERO);
         let answer = machine.execute(context, Command::due(&[], Instance(0)).view());
         assert_eq!(answer, Ok(Answer::Reply([1].into())));

@@ -923,8 +923,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
-
         /// The batches contain exactly the proposals that were joined, and every batch is as long as
         /// possible.
         #[test]

@@ -395,6 +395,13 @@ mod tests {
         members.iter().map(|a| AcceptorId(*a)).collect()
     }
 
+    #[test]
+    fn a_majority_is_more_than_half_and_only_nobody_is_empty() {
+        let sizes = [1, 4, 5].map(|acceptors| Quorums::Majority.sizes(acceptors));
+        assert_eq!(sizes, [(1, 1), (3, 3), (3, 3)]);
+        assert!(set(&[]).is_empty() && !set(&[0]).is_empty());
+    }
+
     /// The explorer shows states in this form.
     #[test]
     fn a_set_is_shown_by_the_names_of_its_acceptors() {

@@ -268,8 +268,6 @@ mod tests {
     use crate::block::tests::decrees;
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
-
         /// The second range of instances reaches the last possible one, which never has a decree.
         #[test]
         fn spans_are_a_map_of_single_decrees(

@@ -80,7 +80,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { cases: 4_000, failure_persistence: None, ..Default::default() })]
+        #![proptest_config(ProptestConfig::with_cases(4_000))]
 
         #[test]
         fn requests_and_replies_have_the_bytes_of_the_codec_and_damage_is_read_alike(

@@ -340,8 +340,6 @@ fn the_identity_of_a_cluster_is_what_its_members_agree_on() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
-
     /// After a random change, the file is either still valid, or the error names one of its lines.
     #[test]
     fn no_text_panics(

@@ -63,7 +63,7 @@ fn schedule() -> impl Strategy<Value = Vec<usize>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
     fn saved_batches_are_there_after_a_restart(batches in random_batches(30)) {
@@ -702,7 +702,7 @@ fn a_lost_segment_is_noticed_whichever_call_was_the_last() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(200))]
 
     /// The power may fail at any moment, even while the journal starts or deletes a segment. Afterwards, the journal
     /// still has all acknowledged records that are needed, and can be used again.

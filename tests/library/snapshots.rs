@@ -1030,7 +1030,7 @@ fn a_backup_ends_in_time_if_there_is_no_progress() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(60))]
 
     /// Two leaders have the snapshot, and up to half of the datagrams are lost.
     #[test]

@@ -254,8 +254,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
-
         #[test]
         fn the_bytes_are_those_of_bincode_and_come_back(kind in kinds()) {
             holds(&kind);

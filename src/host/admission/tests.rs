@@ -548,8 +548,6 @@ fn handshakes() -> impl Strategy<Value = Handshake> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
-
     #[test]
     fn frames_round_trip(
         handshake in handshakes(),

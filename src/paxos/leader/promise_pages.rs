@@ -216,8 +216,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
-
         /// The missing instances are the same as those computed with a plain set of instances.
         #[test]
         fn what_was_told_is_a_set_of_instances(

@@ -553,3 +553,15 @@ fn all_pieces_of_a_large_command_but_the_last_are_sent_at_once() {
     session(1).open_from_the_start().propose(vec![7; 2 * MAX_COMMAND + 1].into(), &mut asking);
     assert_eq!(asking.sends.len(), 2);
 }
+
+#[test]
+fn only_a_request_beyond_two_windows_leaves_a_gap_when_it_is_given_up() {
+    for (handle, leaves_gap) in [(4, false), (5, true)] {
+        let (mut session, _) = asked();
+        for _ in 0..5 {
+            session.propose([1][..].into(), &mut Asking::default());
+        }
+        session.give_up(Handle(handle), &mut Asking::default());
+        assert_eq!(session.has_skipped, leaves_gap);
+    }
+}

@@ -36,3 +36,16 @@ fn a_slow_leader_takes_no_page_of_a_later_epoch_while_a_close_waits_in_its_backl
     assert_eq!(follower.as_leader().epoch().number, 0);
     assert!(!follower.as_leader().takes_page_of_later_epoch(Instance(2)));
 }
+
+#[test]
+fn a_leader_campaigns_among_the_acceptors_of_its_epoch() {
+    let mut roster = next_epoch(Instance(0)).roster().unwrap();
+    roster.acceptors.truncate(1);
+    let close = Command::close(&roster.encode(), Instance(0));
+    let mut follower = Bench::follower(1, Limits::default());
+    follower.hear(leader(0), chosen(0, &[Decree::Command(close)], 1));
+
+    let mut sent = follower.fire(Timer::Election);
+    sent.retain(|(_, message)| matches!(message.parts().1, Message::Prepare { .. }));
+    assert_eq!(sent, [(acceptor(0), prepare(ballot(1, 1), 1).in_epoch(1))]);
+}

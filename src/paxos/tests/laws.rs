@@ -151,7 +151,7 @@ proptest! {
     }
 
     /// PMS 2.1: messages "can be duplicated". A duplicate does not change the state of a leader, or make it propose
-    /// anything again.
+    /// anything again. Only an acceptor that asks for decrees gets proposals each time.
     #[test]
     fn a_leader_that_hears_twice_is_as_if_it_heard_once(events in events()) {
         let mut bench = Bench::candidate(1, TIGHT);
@@ -164,6 +164,9 @@ proptest! {
                 Event::Hear(from, message) => (from, message),
             };
             bench.hear(from, message.clone());
+            if matches!(message, Message::CatchUp { .. }) && (0..3).map(acceptor).any(|id| id == from) {
+                continue;
+            }
             let state = bench.state.clone();
             let again = bench.hear(from, message);
             prop_assert_eq!((&bench.state, bench.saved.len()), (&state, 0));

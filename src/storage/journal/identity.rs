@@ -455,8 +455,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
-
         #[test]
         fn what_is_written_is_read(label in labels()) {
             let text = label.encode();
@@ -499,8 +497,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
-
         /// Any flipped bit in the label is reported as damage, even a bit in the version number.
         #[test]
         fn a_flipped_bit_is_damage(label in labels(), bit in any::<prop::sample::Index>()) {

@@ -380,8 +380,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
-
         /// The largest files in this test have the size that a cluster of 128 members needs.
         #[test]
         fn what_is_written_is_read(known in knowledge(256)) {
