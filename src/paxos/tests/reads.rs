@@ -100,3 +100,12 @@ fn a_read_waits_until_a_quorum_has_confirmed_the_primary() {
     assert_eq!(primary.sent, [(client(0), index(id, 0))]);
     assert_eq!(primary.as_leader().waiting_reads().count(), 0);
 }
+
+/// The log may have grown since the primary has answered the earlier read.
+#[test]
+fn a_relay_asks_the_primary_anew_for_the_next_read_of_a_follower() {
+    let [first, next] = [0, 1].map(|number| Command::relayed_read(RequestId::of_read(7, number)));
+    let asked = Message::Request(Command::local_read(next.id, &[]));
+    let sent = behind_on(leader(2), &first).hear(leader(2), Message::Request(next));
+    assert_eq!(sent, [(leader(0), asked)]);
+}
