@@ -296,8 +296,7 @@ mod tests {
                 prop_assert!(is_sound(&tree.root));
                 prop_assert!(tree.from(&from).eq(map.range(from.clone()..).map(|it| (&it.0[..], &it.1[..]))));
                 let written = encode(&tree);
-                let as_bytes: BTreeMap<_, _> = map.iter().map(|(key, value)| (Bytes::new(key), Bytes::new(value))).collect();
-                prop_assert!(written == encode(&as_bytes) && restore(&written) == Ok(tree.clone()));
+                prop_assert!(written == encode(&map) && restore(&written) == Ok(tree.clone()));
                 steps.iter().for_each(|(key, _)| tree.remove(key));
                 prop_assert_eq!((tree.len(), tree.root.page.len(), tree.root.children.len()), (0, 0, 0));
             }
