@@ -98,8 +98,10 @@ fn toys(may_choose: bool) -> impl Strategy<Value = Vec<Toy>> {
 }
 
 fn runner(cases: u32) -> TestRunner {
-    let config = Config { cases, failure_persistence: None, ..Config::default() };
-    TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha))
+    TestRunner::new_with_rng(
+        Config::with_cases(cases),
+        TestRng::deterministic_rng(RngAlgorithm::ChaCha),
+    )
 }
 
 type ToyModel<H> = ActorModel<Toy, (), H>;

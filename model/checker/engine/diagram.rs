@@ -667,7 +667,7 @@ mod tests {
     /// Checks the algebraic laws of set operations on random sets. Operations on a faulty diagram may never end for
     /// some random sets, so the random sets are always the same if a fault is seeded.
     fn laws(fault: Option<Fault>) -> Result<(), String> {
-        let config = Config { cases: 300, failure_persistence: None, ..Config::default() };
+        let config = Config::with_cases(300);
         let mut runner = match fault {
             None => TestRunner::new(config),
             Some(_) => {

@@ -125,8 +125,7 @@ fn universe(toys: &[Toy], crashes: &[u8], total: u8) -> Universe<Toy> {
 #[test]
 #[ignore = "slow: .ci/deep runs it"]
 fn back_ends_agree_with_a_simple_search() {
-    let mut runner =
-        TestRunner::new(Config { cases: 400, failure_persistence: None, ..Config::default() });
+    let mut runner = TestRunner::new(Config::with_cases(400));
     let outcome = runner.run(&(toys(), wanted()), |((toys, crashes, total), wanted)| {
         let simple = simple_search(&toys, &crashes, total, 20_000);
         prop_assume!(simple.len() < 20_000);
@@ -192,8 +191,7 @@ fn back_ends_agree_with_a_simple_search() {
 /// With Stateright's kind of crashes, a recovery gives the lower blocks more to do.
 #[test]
 fn crashes_that_end_leave_exactly_one_closed_set() {
-    let mut runner =
-        TestRunner::new(Config { cases: 100, failure_persistence: None, ..Config::default() });
+    let mut runner = TestRunner::new(Config::with_cases(100));
     let outcome = runner.run(&(toys(), any::<usize>()), |((toys, _, total), pick)| {
         let faults = Faults { crashes: vec![1; 3], total, at_once: true, ..Faults::default() };
         let mut universe = Universe::new(toys, faults).unwrap();
@@ -295,7 +293,6 @@ fn with_memory(
 #[test]
 fn stateright_agrees_with_a_simple_search() {
     let config = Config { cases: 150, max_global_rejects: 100_000, ..Config::default() };
-    let config = Config { failure_persistence: None, ..config };
     let cases = (toys(), wanted(), SEEN..SEEN + 3);
     let outcome = TestRunner::new(config).run(&cases, |((toys, crashes, total), wanted, seen)| {
         let simple = simple_search(&toys, &crashes, total, 2_000);
@@ -436,7 +433,6 @@ fn fair_run_misses_goal(
 #[test]
 fn fair_runs_are_found_as_by_a_fixpoint() {
     let config = Config { cases: 200, max_global_rejects: 100_000, ..Config::default() };
-    let config = Config { failure_persistence: None, ..config };
     let mut runner = TestRunner::new(config);
     let outcome = runner.run(&(toys(), wanted()), |((toys, crashes, total), wanted)| {
         let graph = graph(&toys, &crashes, total, |state| wanted.looks(state));

@@ -150,7 +150,7 @@ fn of_many<T: std::fmt::Debug>(
     each: impl Fn(T) -> Result<bool, TestCaseError>,
 ) -> [u32; 2] {
     let config = Config { cases, max_global_rejects: 100_000, ..Config::default() };
-    let mut runner = TestRunner::new(Config { failure_persistence: None, ..config });
+    let mut runner = TestRunner::new(config);
     let counts = RefCell::new([0; 2]);
     let outcome = runner.run(&strategy, |case| {
         let said = each(case)?;

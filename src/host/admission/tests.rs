@@ -569,8 +569,7 @@ proptest! {
 fn any_handshake_is_handled() {
     let disks = Disks::new("any", 1);
     let me = disks.start(leader(1), 1, 2, &[]);
-    let config = ProptestConfig { failure_persistence: None, ..Default::default() };
-    let mut runner = proptest::test_runner::TestRunner::new(config);
+    let mut runner = proptest::test_runner::TestRunner::default();
     let me = std::cell::RefCell::new(me.admission);
     let journal = JournalId(2);
     let known = Remembered { journal, incarnation: 1, entry_count: 1 };
