@@ -1,6 +1,6 @@
 //! A position in a run: the steps taken so far, and the steps that are possible next.
 //!
-//! A link names each step by its [code](super::code), so it does not depend on the order in which the search found
+//! A link names each step by its code, so it does not depend on the order in which the search found
 //! states. If the protocol has changed since a link was made, the run stops at the first step of the link that is
 //! no longer possible.
 //!
