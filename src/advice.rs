@@ -24,6 +24,8 @@ pub enum Remedy {
     Move,
     /// Listen at all addresses of the machine.
     ListenEverywhere,
+    /// Give keys to a cluster that has none, and whose members other machines can reach.
+    MakeKeys,
 }
 
 pub(crate) type Adviser = dyn Fn(Remedy) -> String + Send + Sync;

@@ -10,7 +10,7 @@ macro_rules! open {
     };
 }
 
-open!(client compat config demo env host load member membership model net status storage system wire);
+open!(client config demo env host load member membership model net status storage system wire);
 
 pub use synod_paxos::{
     Ballot, ClientId, Command, Decree, Instance, LeaderId, Record, RequestId, Vote,

@@ -65,7 +65,6 @@ pub mod check {
     };
 }
 mod client;
-mod compat;
 mod config;
 #[cfg(feature = "operator")]
 mod demo;
@@ -127,9 +126,9 @@ pub use self::{
     client::{
         Client, MOST_BYTES, MOST_REQUESTS, NoRequestName, Pending, RequestName, SharedClient,
     },
-    compat::{Address, HostError},
-    config::{ClusterConfig, ConfigError, MemberConfig},
+    config::{Address, ClusterConfig, ConfigError, MemberConfig},
     env::counters::{Counters, Counts},
+    host::error::HostError,
     host::reporter::{Metric, MetricError, Reporter},
     member::events::{Event, Events},
     member::metrics::{MetricSample, MetricsReader},

@@ -1,4 +1,4 @@
-//! Decides how many parts of a transfer may be under way, if they go by QUIC.
+//! Decides how many parts of a transfer may be under way.
 //!
 //! QUIC paces the parts, so it is enough to keep the sender's queue from running empty. As many may be under way as have
 //! arrived in the last second. That covers any round trip, and no part waits for so long that it is dropped.

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use synod_base::codec::extensible;
 use synod_paxos::limits::PAGE;
 use synod_paxos::machine::Skipped;
 use synod_paxos::{AcceptorId, Ballot, Block, Decree, Instance, LeaderId, Stance, State};
@@ -31,21 +32,19 @@ pub enum StatusRequest {
     Digest(Instance),
     /// Asks for the versions of the state machine.
     Versions,
-    /// Asks what the role has noticed about its disk and about other members. Members of earlier versions do not answer
-    /// this request.
+    /// Asks what the role has noticed about its disk and about other members.
     Noticed,
-    /// Asks a leader for the panics of its state machine. Members before 0.1.3 do not answer.
+    /// Asks a leader for the panics of its state machine.
     Panics,
-    /// Asks a leader for its clocks, with a number that the answer repeats. Members before 0.1.3 do not answer.
+    /// Asks a leader for its clocks, with a number that the answer repeats.
     Clocks(u64),
-    /// The primary asks a leader to send the digest of its state before this instance to all leaders. Members before
-    /// 0.1.4 do not.
+    /// The primary asks a leader to send the digest of its state before this instance to all leaders.
     MachineDigest(Instance),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Report {
-    Status(Box<Status>),
+    Status(#[serde(with = "extensible")] Box<Status>),
     /// A page of the history. The page is empty if the role that answers is an acceptor.
     Log(Page),
     /// The digest of all decrees before this instance. The digest is `None` if the history does not reach this
@@ -53,21 +52,13 @@ pub enum Report {
     Digest(Instance, Option<HistoryDigest>),
     /// The versions of the leader's state machine; `None` if the role that answers is an acceptor.
     Versions(Option<Versions>),
-    Noticed(Noticed),
+    Noticed(#[serde(with = "extensible")] Noticed),
     Panics(Panics),
     Clocks(Clocks),
-    /// Precedes [`Report::Noticed`] if there are any. Clients before 0.1.3 drop it.
-    Concerns(Concerns),
-    /// Precedes [`Report::Noticed`] of a leader that has done any. Clients before 0.1.3 drop it.
-    Work(Work),
-    /// Precedes [`Report::Noticed`], even if it is empty: a lost report must not look like good health. Clients before
-    /// 0.1.4 drop it.
-    Findings(Vec<RoleFinding>),
     MachineDigest(MachineDigest),
-    /// A slow follower tells the primary how much it can take. Members before 0.1.4 drop it.
+    /// A slow follower tells the primary how much it can take.
     Backlog(BacklogReport),
-    /// An acceptor with a slow disk tells the leaders that it repeats this report while it syncs. Members before 0.1.4
-    /// drop it.
+    /// An acceptor with a slow disk tells the leaders that it repeats this report while it syncs.
     SlowDisk,
 }
 
@@ -102,12 +93,6 @@ impl Versions {
         let machine = state.as_leader()?.executor().machine();
         Some(Versions { newest: machine.version(), active: machine.active() })
     }
-}
-
-impl StatusRequest {
-    /// A client sends this beside each probe for the primary. Only members that are too old for probes answer it. No
-    /// log is ever so long.
-    pub(crate) const OF_PROBE: StatusRequest = StatusRequest::Digest(Instance(u64::MAX));
 }
 
 impl Framed for StatusRequest {
@@ -214,15 +199,12 @@ pub struct Noticed {
     pub store: Option<StoreStatus>,
     /// The roles that last started with an empty disk or an older copy of their disk, such as "n1/acceptor".
     pub refused: Vec<String>,
-    /// Travels in a report of its own.
-    #[serde(skip)]
-    pub(crate) concerns: Concerns,
-    /// Travels in a report of its own.
-    #[serde(skip)]
-    pub(crate) work: Work,
-    /// Travels in a report of its own.
-    #[serde(skip)]
-    pub(crate) findings: Vec<RoleFinding>,
+    #[doc(hidden)]
+    pub concerns: Concerns,
+    #[doc(hidden)]
+    pub work: Work,
+    #[doc(hidden)]
+    pub findings: Vec<RoleFinding>,
 }
 
 /// What a leader has done as the primary since its start.
@@ -232,16 +214,6 @@ pub struct Work {
     pub commits: u64,
     /// The time from proposal to answer of all commits together, in microseconds.
     pub commit_us: u64,
-}
-
-impl Noticed {
-    /// The reports that carry all of it.
-    pub(crate) fn reports(self) -> impl Iterator<Item = Report> {
-        let concerns = (self.concerns != Concerns::default()).then(|| self.concerns.clone());
-        let work = (self.work != Work::default()).then_some(Report::Work(self.work));
-        let last = [Report::Findings(self.findings.clone()), Report::Noticed(self)];
-        concerns.map(Report::Concerns).into_iter().chain(work).chain(last)
-    }
 }
 
 /// What is amiss with a leader's state or its time.

@@ -38,7 +38,7 @@ def make_parser(about: str, jobs: Sequence[Job]) -> argparse.ArgumentParser:
     parser.add_argument("build", type=absolute, nargs="?", metavar="BUILD", help=folder)
     parser.add_argument("names", nargs="*", metavar="NAME", help="run only these")
     parser.add_argument("--list", action="store_true", help="print each name with one line")
-    parser.add_argument("--earlier", type=program, metavar="PROGRAM", help="the synod of 0.1.3 (commit 55b13bb)")
+    parser.add_argument("--earlier", type=program, metavar="PROGRAM", help="the synod of 0.1.4 (commit 4a7cc00)")
     parser.add_argument("--rounds", type=positive, metavar="COUNT", help="for those that have rounds")
     for job in jobs:
         options = parser.add_argument_group(job.name, describe(job))

@@ -18,8 +18,6 @@ from .members import MEMBERS
 from .packets import captured
 
 PORTS = range(7101, 7107)
-KINDS = {b"sy", b"si", b"sr", b"sh", b"sn", b"sp", b"st", b"sv", b"sg"}
-FRAME = slice(22, -16)  # see src/wire/authenticator.rs
 MIN_PACKET = 1200
 MAX_MEMORY = 512 << 20
 # The first packets of handshakes come from so many addresses.
@@ -33,7 +31,6 @@ Datagrams = list[tuple[int, bytes]]
 # Runs for ever, and counts what it has sent.
 Flood = Callable[[ctypes.c_uint64], None]
 
-TRANSPORTS = {"with QUIC": True, "without QUIC": False}
 # The options of `synod load` for each flood of a client that has a key.
 CLIENT_FLOODS = {
     "reads of 32,000 bytes": "--clients 1024 --reads --value 32000 --keys 100",
@@ -42,10 +39,6 @@ CLIENT_FLOODS = {
 }
 # The key "k" has had another value, which a replay with an effect would bring back.
 KEY, VALUE = "k", "new"
-
-
-def kind(datagram: bytes) -> bytes:
-    return datagram[FRAME][4:6]
 
 
 def is_initial(packet: bytes) -> bool:
@@ -101,18 +94,7 @@ def wrong_keys(cluster: Cluster) -> Path:
     return keys
 
 
-def plain_floods(recorded: Datagrams) -> dict[str, Flood]:
-    recorded = [(port, datagram) for port, datagram in recorded if kind(datagram) in KINDS]
-    missing = KINDS - {kind(datagram) for _, datagram in recorded}
-    assert not missing, f"not recorded: {missing}"
-    hostile = [(port, datagram) for port, datagram in recorded if port in PORTS]
-    for (_, real), port in zip(recorded, itertools.cycle(PORTS)):
-        # The frame without a tag, and under a number that the receiver has not seen.
-        hostile += [(port, real[FRAME]), (port, real[:21] + b"\x7f" + real[22:])]
-    return {"forged and replayed, at all members": partial(send, hostile, 1)}
-
-
-def encrypted_floods(cluster: Cluster, recorded: Datagrams) -> dict[str, Flood]:
+def floods_without_key(cluster: Cluster, recorded: Datagrams) -> dict[str, Flood]:
     real = [(port, packet) for port, packet in recorded if port in PORTS]
     initials = [(port, packet) for port, packet in real if is_initial(packet)]
     assert len(initials) >= 50 and len(real) >= 2 * len(initials), f"{len(initials)} of {len(real)} begin a handshake"
@@ -127,15 +109,11 @@ def encrypted_floods(cluster: Cluster, recorded: Datagrams) -> dict[str, Flood]:
 
 
 @contextmanager
-def cluster_and_floods(program: Path, is_encrypted: bool) -> Iterator[tuple[Cluster, dict[str, Flood]]]:
-    """Runs a cluster that speaks QUIC, or whose datagrams are too small for that. Makes the floods that need no key."""
+def cluster_and_floods(program: Path) -> Iterator[tuple[Cluster, dict[str, Flood]]]:
+    """Runs a cluster, and makes the floods that need no key."""
     with new_cluster(program, f"--port={PORTS[0]}", folder=None) as cluster:
-        cluster.limit_datagrams(REAL_DATAGRAM if is_encrypted else MIN_PACKET - 1)
-        if not is_encrypted:
-            keys = cluster.folder / "cluster.keys"
-            keys.write_text(keys.read_text().replace("encrypted = true\n", ""))
-        recorded = start_and_record(cluster)
-        yield cluster, encrypted_floods(cluster, recorded) if is_encrypted else plain_floods(recorded)
+        cluster.limit_datagrams(REAL_DATAGRAM)
+        yield cluster, floods_without_key(cluster, start_and_record(cluster))
 
 
 @dataclass(frozen=True)

@@ -18,6 +18,7 @@ use synod_etcd::options::Options;
 use synod_etcd::peers::Peers;
 use synod_etcd::peers::folder::{Folder, MemberName};
 use synod_etcd::peers::options::PeerOptions;
+use synod_etcd::peers::places::Places;
 use synod_etcd::settings::{DEFAULT_DATA_DIR, Mode, Settings, go, peer_options_of_tool};
 use synod_etcd::store::Store;
 use synod_etcd::tls::peers::PeerCertificates;
@@ -179,13 +180,14 @@ fn with_peers(application: Application, peers: &Arc<Peers>) -> Application {
     let application = application
         .advice(move |remedy| adviser.advice(remedy))
         .member_names(move || named.names().into_iter().map(MemberName::into_pair).collect());
-    match peers.certificates.clone() {
-        Some(certificates) => application.certificates(certificates),
-        None => application,
+    match (peers.certificates.clone(), peers.keys.clone()) {
+        (Some(certificates), _) => application.certificates(certificates),
+        (None, Some(keys)) => application.certificates(keys),
+        (None, None) => application,
     }
 }
 
-/// Runs one of synod's commands. With the file of a member that has certificates, it needs those too.
+/// Runs one of synod's commands. It takes the key from a member's folder, or needs the member's certificates.
 fn run_tool(application: Application, arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
     let folder = Folder::around(&config_file_in(&arguments));
     let Ok(saved) = folder.load() else {
@@ -208,6 +210,11 @@ fn run_tool(application: Application, arguments: Vec<OsString>) -> Result<ExitCo
     let urls: Vec<Url> = urls.collect();
     let is_tls = urls.iter().any(|url| url.is_tls);
     let Some(files) = options.tls.files().filter(|_| is_tls) else {
+        if folder.has_own_key() && !folder.has_keys() {
+            let keys =
+                folder.load_own_key(&Places(saved.places)).map_err(|why| usage(why.into()))?;
+            return Ok(application.certificates(Arc::new(keys)).main_with(arguments));
+        }
         let asks_members = ["status", "member"].iter().any(|command| arguments[1] == *command)
             || arguments[1..].starts_with(&["snapshot".into(), "save".into()]);
         if is_tls && asks_members && !folder.has_keys() {

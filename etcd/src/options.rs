@@ -202,7 +202,7 @@ enum Mode {
 const MIN_PERIOD: Duration = Duration::from_millis(100);
 
 /// Parses the interval of progress notifications. As at etcd, zero stands for the default.
-fn period(text: &str) -> Result<Duration, humantime::DurationError> {
+fn period(text: &str) -> Result<Duration, &'static str> {
     Ok(match go::duration(text)? {
         Duration::ZERO => Duration::from_secs(600),
         period => period.clamp(MIN_PERIOD, Duration::from_secs(1 << 32)),

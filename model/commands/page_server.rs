@@ -100,7 +100,7 @@ impl Server {
         seat.keep();
         let answer = if let Ok(Question::Search { .. }) = serde_json::from_slice(&question) {
             // HTTP 1.0 has no interim responses.
-            let pulse = if request.version == "HTTP/1.0" { &[] } else { PROCESSING };
+            let pulse = if request.minor_version == 0 { &[] } else { PROCESSING };
             let found = self.search(&String::from_utf8_lossy(&question), browser, pulse).await;
             found.map_err(|error| error.to_string())
         } else {

@@ -16,25 +16,21 @@ use super::processes::{ExperimentError, Processes, free_ports, system};
 use crate::client::driver::ClientError;
 use crate::client::status_client::{Endpoint, Found, StatusClient, StatusError};
 use crate::config::ClusterConfig;
-use crate::config::key_file::{KEY_FILE, KeyFile};
-use crate::config::sample::with_key_file;
 use crate::load::{self, KEYS, Load, LoadError, LoadGenerator, SettledPut, puts};
 use crate::membership::party::RoleKind;
-use crate::net::udp::PATH;
+use crate::net::quic::USUAL_PACKET;
 use crate::status::{RoleStatus, Status};
 
 /// How datagrams travel in a benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Datagrams {
-    /// True if the cluster has keys, so that each datagram has a tag.
-    pub keys: bool,
     /// The maximum size of a datagram, in bytes.
     pub datagram: usize,
 }
 
 impl Datagrams {
     /// As `synod init` makes a cluster for several machines.
-    pub const USUAL: Datagrams = Datagrams { keys: true, datagram: PATH };
+    pub const USUAL: Datagrams = Datagrams { datagram: USUAL_PACKET };
 
     /// Adds the size to the text of a cluster's file.
     pub fn in_file(self, file: &str) -> String {
@@ -177,15 +173,7 @@ fn start_cluster(
     let mut ports = free_ports(2 * usize::from(members))?.into_iter();
     let file = ClusterConfig::sample_at("bench", members, || ports.next().unwrap_or_default());
     let file = file.map_err(system("draw an id"))?;
-    let mut file = datagrams.in_file(&format!("{file}\n{settings}"));
-    if datagrams.keys {
-        let keys = folder.join(KEY_FILE);
-        let written = KeyFile::draw(None).and_then(|new| new.write(&keys));
-        file = with_key_file(
-            &file,
-            &written.and_then(|()| keys.canonicalize()).map_err(system("write keys"))?,
-        );
-    }
+    let file = datagrams.in_file(&format!("{file}\n{settings}"));
     let mut cluster = Processes::new(Program::synod(program), folder, &file)?;
     cluster.start_all()?;
     let status_client = StatusClient::new(cluster.config()).map_err(ClientError::from)?;

@@ -61,6 +61,23 @@ pub struct Delivery {
     pub ms: f64,
 }
 
+/// A socket whose datagrams are the messages themselves. QUIC would keep the sender from overflowing it.
+struct Plain(Udp);
+
+impl Source for Plain {
+    fn receive(&self, buffer: &mut [u8]) -> io::Result<Received> {
+        self.0.receive(buffer)
+    }
+
+    fn has_more(&self) -> bool {
+        self.0.has_more()
+    }
+
+    fn wake(&self) {
+        self.0.wake();
+    }
+}
+
 impl Burst {
     pub fn run(&self, way: Way) -> io::Result<Delivery> {
         let start = Instant::now();
@@ -88,9 +105,11 @@ impl Burst {
     }
 
     fn by_pump(&self, actor: Actor) -> io::Result<Actor> {
-        let (socket, counters) = (Arc::new(Udp::bind(LOOPBACK)?), Arc::new(Counters::default()));
-        let pump: Pump<Native, Udp> = Pump::new(Arc::clone(&socket), QUEUE, Arc::clone(&counters));
-        let (sender, stopper) = (self.send(socket.address()), pump.stopper());
+        let (socket, counters) =
+            (Arc::new(Plain(Udp::bind(LOOPBACK)?)), Arc::new(Counters::default()));
+        let pump: Pump<Native, Plain> =
+            Pump::new(Arc::clone(&socket), QUEUE, Arc::clone(&counters));
+        let (sender, stopper) = (self.send(socket.0.address()), pump.stopper());
         let watch = thread::spawn(move || {
             let sent = joined(sender);
             let mut received = u64::MAX;

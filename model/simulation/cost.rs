@@ -4,7 +4,6 @@
 //! commands always execute the same instructions. The measurement injects no faults and checks no properties.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,18 +21,18 @@ use super::cluster::environment::{Seeded, VirtualClock};
 use super::cluster::keys::Holder;
 use crate::client::driver::ClientError;
 use crate::client::net::{Link, Net as ClientNet};
-use crate::compat::HostError;
 use crate::config::{ClusterConfig, ConfigError};
 use crate::env::folder::SystemFiles;
 use crate::env::{Clock, Environment};
 use crate::host::Host;
+use crate::host::error::HostError;
 use crate::host::prepared::Prepared;
 use crate::load::{KEYS, LoadGenerator, puts};
 use crate::member::{Installation, MemberError, PreparedRole};
-use crate::membership::OLDEST_VERSION;
 use crate::membership::party::Party;
 use crate::model::lab::bench::Datagrams;
 use crate::net::pump::{Queue, Received, Turn};
+use crate::net::quic::Ways;
 use crate::storage::journal::disk::DiskJournal;
 use crate::wire::datagram::Datagram;
 
@@ -126,7 +125,6 @@ impl Cluster {
                     .map_err(MemberError::from)
             };
             let mut prepared = installation.roles().map(prepare).collect::<Result<Vec<_>, _>>()?;
-            prepared.iter_mut().for_each(|it| it.role.me.speaks = OLDEST_VERSION);
             Prepared::together(prepared.iter_mut().map(|it| &mut it.role).collect());
             let places: Vec<Place> = prepared
                 .iter()
@@ -196,9 +194,7 @@ impl Cluster {
         for Sent { to, bytes, .. } in sent {
             let datagram = Datagram::new(address(from).into(), bytes);
             match self.roles.get_mut(to) {
-                Some(role) => {
-                    role.end.open(datagram).into_iter().for_each(|it| _ = role.inbox.push(it))
-                }
+                Some(role) => _ = role.inbox.push(datagram),
                 None => self.answers.push_back(datagram),
             }
         }
@@ -238,12 +234,8 @@ impl Link for ClientLink {
         Ok(Received::one(bytes.len(), from))
     }
 
-    fn admit(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
-        self.1.admit(received, buffer, frames);
-    }
-
-    fn address(&self, of: Party) -> Option<SocketAddr> {
-        self.1.address(of)
+    fn addresses(&self, of: Party) -> Ways {
+        self.1.addresses(of)
     }
 }
 
@@ -258,10 +250,8 @@ pub fn measure(commands: &Commands, folder: &Path) -> Result<Cost, CostError> {
     let &Commands { members, clients, count, value, datagrams } = commands;
     let config: ClusterConfig =
         datagrams.in_file(&ClusterConfig::sample("cost", members, 7101)?).parse()?;
-    // This network carries only plain datagrams.
-    let config = ClusterConfig { id: config.id.with_first_version(OLDEST_VERSION), ..config };
     let clock = VirtualClock::default();
-    let net = Topology::new(&config, datagrams.keys, u64::MAX, None);
+    let net = Topology::new(&config);
     let cluster = Arc::new(Mutex::new(Cluster::new(&config, folder, &clock, &net)?));
     let link = ClientLink(cluster, Endpoint::new(&clock, &net, Holder::Writer));
     let net = ClientNet::over(Box::new(link.clone()), &config, environment(&clock, 0));

@@ -101,13 +101,12 @@ fn fault_may_matter(fault: ShellFault, scenario: &Scenario) -> bool {
         }
         ShellFault::GossipUndivided => scenario.cluster.has_one_port,
         ShellFault::AnyCertificate => scenario.cluster.has_certificates,
+        ShellFault::CallsIgnored => scenario.cluster.displaced.is_some(),
         ShellFault::StartUnmarked => hides_older_copy(scenario),
         ShellFault::StartedTwice => scenario.has(|fault| matches!(fault, Fault::Twice(_))),
         ShellFault::FailedSyncIgnored => scenario.has(|fault| matches!(fault, Fault::Fail(_))),
         ShellFault::FailedWriteIgnored => scenario.has(|fault| matches!(fault, Fault::Full(_))),
-        ShellFault::FolderNotSynced | ShellFault::OneSocket => {
-            scenario.has(|fault| matches!(fault, Fault::Power(_)))
-        }
+        ShellFault::FolderNotSynced => scenario.has(|fault| matches!(fault, Fault::Power(_))),
         ShellFault::PanicsUncompared => scenario.has(|fault| matches!(fault, Fault::Panics(_))),
         ShellFault::FailureUntold => scenario.has(|fault| matches!(fault, Fault::NoSnapshots(_))),
         ShellFault::ConstantPatience => scenario.cluster.slowest_sync() > SLOW_SYNC,

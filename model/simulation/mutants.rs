@@ -28,8 +28,6 @@ pub enum ShellFault {
     NoFillingUp,
     /// Members do not tell each other how slow their disks are.
     ConstantPatience,
-    /// Members send datagrams of the maximum size, even if the network cannot carry them.
-    FragmentsNeeded,
     /// A member sends messages before it has synced the batch of records on which the messages depend. The journal
     /// saves each batch only together with the next batch.
     SentBeforeSync,
@@ -43,8 +41,6 @@ pub enum ShellFault {
     TimerLost,
     WrongClient,
     UnboundedQueue,
-    /// A member sends to all others through one socket, and waits until the socket has room.
-    OneSocket,
     /// A leader does not tell clients that it cannot write a snapshot for a backup.
     FailureUntold,
     /// A snapshot disappears while another leader fetches it.
@@ -63,7 +59,9 @@ pub enum ShellFault {
     GossipUndivided,
     /// A member admits whoever has the key of some certificate.
     AnyCertificate,
-    /// The host takes QUIC for plain datagrams, and repeats what is under way.
+    /// A member sends only to the address at which it expects a peer.
+    CallsIgnored,
+    /// The host repeats what is under way.
     #[cfg_attr(not(test), allow(dead_code))]
     RepeatsUnderway,
     /// A leader takes no turn while its reader visits the acceptor.
@@ -150,11 +148,6 @@ pub static SHELL_MUTANTS: &[ShellMutant] = &[
         "leaders wait as long for slow disks as for fast ones",
         ShellFault::ConstantPatience,
     ),
-    mutant(
-        "fragments-needed",
-        "datagrams are larger than the way carries in one piece",
-        ShellFault::FragmentsNeeded,
-    ),
     mutant("send-before-sync", "a vote is told before it is on disk", ShellFault::SentBeforeSync),
     mutant(
         "wrong-file-synced",
@@ -191,11 +184,6 @@ pub static SHELL_MUTANTS: &[ShellMutant] = &[
         "unbounded-queue",
         "the queue between socket and actor grows for as long as the actor is slow",
         ShellFault::UnboundedQueue,
-    ),
-    mutant(
-        "one-socket",
-        "a machine that is off delays the datagrams to all others",
-        ShellFault::OneSocket,
     ),
     mutant(
         "failure-untold",
@@ -251,5 +239,10 @@ pub static SHELL_MUTANTS: &[ShellMutant] = &[
         "any-certificate",
         "a member admits a certificate that its authority has not issued",
         ShellFault::AnyCertificate,
+    ),
+    mutant(
+        "calls-ignored",
+        "a member that only can dial is not answered on the connection that it has opened",
+        ShellFault::CallsIgnored,
     ),
 ];

@@ -427,6 +427,7 @@ fn bearing(message: &Message, at: Instance) -> Bearing {
 
 #[cfg(test)]
 mod tests {
+    use crate::model::simulation::cluster::endpoint::Carriage;
     use synod_paxos::{AcceptorId, Ballot};
 
     use super::*;
@@ -449,7 +450,10 @@ mod tests {
         };
         let step = Step { traced: Some(told), ..Step::default() };
         let bytes = encode_one(Header::NOBODYS, &sent).unwrap();
-        let left = Step::cut_off(vec![step], &[Sent::plain(Duration::ZERO, 0, bytes)]);
+        let left = Step::cut_off(
+            vec![step],
+            &[Sent { at: Duration::ZERO, to: 0, bytes, by: Carriage::Memory }],
+        );
         let told = left.into_iter().find_map(|step| step.traced).unwrap();
         assert_eq!((told.saved, told.sent, told.after), (vec![], vec![(to, sent)], None));
     }

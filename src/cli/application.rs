@@ -258,7 +258,7 @@ impl Application {
     /// Lets the backups that are made with this configuration name this program.
     pub(super) fn sign(&self, config: &mut ClusterConfig) {
         let program = Arc::new(self.name.to_owned());
-        config.change_settings(|settings| settings.program = Some(program.clone()));
+        config.settings.program = Some(program.clone());
     }
 
     pub(super) fn machine(&self, config: &ClusterConfig) -> AnyStateMachine {

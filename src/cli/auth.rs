@@ -5,14 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Parser, Subcommand};
-use humantime::format_rfc3339_seconds;
 use serde_json::json;
 use synod_base::text::unknown;
 
 use super::config::{ConfigFile, duration};
 use super::output::{self, Exit, Verdict, fail, fail_by, grouped, say, table};
 use crate::config::check_name;
-use crate::config::key_file::{KeyEntry, KeyFile};
+use crate::config::key_file::{KeyEntry, KeyFile, shown_time};
 use crate::wire::keys::{Access, Quota};
 
 /// Manage the secret keys that say who may read, write, or be a member.
@@ -118,7 +117,7 @@ struct Overlap {
 
 #[derive(Debug, Parser)]
 struct Encryption {
-    /// New keys are always encrypted keys.
+    /// It has no effect, because all traffic is encrypted.
     #[arg(long, hide = true)]
     encrypted: bool,
 }
@@ -158,7 +157,7 @@ pub(super) fn run(Args { action }: &Args) -> Exit {
         Rotate { name, overlap, .. } => keys.rotate(name.as_deref(), now, overlap.overlap),
     };
     drawn.map_err(fail_by(Verdict::NotDone))?;
-    if !keys.at(now).valid.iter().any(|key| key.access == Access::Member) {
+    if !keys.entries.iter().any(|entry| entry.is_valid(now) && entry.key.access == Access::Member) {
         return Err(fail(
             "the file would have no valid key for members; nothing was changed",
             Verdict::BadUse,
@@ -168,7 +167,7 @@ pub(super) fn run(Args { action }: &Args) -> Exit {
     match action {
         Init { overlap, .. } | Rotate { overlap, .. } => say(format_args!(
             "Before {}, copy it to all members, and give clients their keys with `synod auth export`.",
-            format_rfc3339_seconds(now + overlap.overlap)
+            shown_time(now + overlap.overlap)
         )),
         _ => say("Copy it to all members."),
     }
@@ -229,9 +228,9 @@ fn export(mut keys: KeyFile, name: &str, to: &Path) -> Exit {
 }
 
 fn list(keys: &KeyFile, as_json: bool, now: SystemTime) -> Verdict {
-    let time = |time: Option<SystemTime>| time.map(|time| format_rfc3339_seconds(time).to_string());
+    let time = |time: Option<SystemTime>| time.map(shown_time);
     let (mut lines, mut objects) = (
-        table(["name", "role", "id", "state", "from", "until", "prefix", "quota", "traffic"], &[7]),
+        table(["name", "role", "id", "state", "from", "until", "prefix", "quota"], &[7]),
         Vec::new(),
     );
     for entry @ KeyEntry { name, key, from, until, quota } in &keys.entries {
@@ -248,7 +247,7 @@ fn list(keys: &KeyFile, as_json: bool, now: SystemTime) -> Verdict {
         );
         objects.push(json!({
             "name": name, "role": role, "id": id, "state": state, "from": from, "until": until,
-            "prefix": prefix, "quota": quota, "encrypted": key.is_encrypted,
+            "prefix": prefix, "quota": quota, "encrypted": true,
         }));
         lines.add_row([
             name.clone(),
@@ -259,15 +258,14 @@ fn list(keys: &KeyFile, as_json: bool, now: SystemTime) -> Verdict {
             until.unwrap_or_default(),
             prefix.map(|it| it.escape_debug().to_string()).unwrap_or_default(),
             quota.map(grouped).unwrap_or_default(),
-            if key.is_encrypted { "encrypted" } else { "readable" }.to_owned(),
         ]);
     }
     let optional_until = time(keys.optional_until.filter(|until| now < *until));
     match (as_json, optional_until) {
         (true, until) => output::json(&json!({ "keys": objects, "optional_until": until })),
-        (false, Some(until)) => {
-            say(format_args!("{lines}\n\nUntil {until}, anybody is let in without a key."))
-        }
+        (false, Some(until)) => say(format_args!(
+            "{lines}\n\nUntil {until}, whoever knows the cluster's id is let in without a key."
+        )),
         (false, None) => say(lines),
     }
     Verdict::Holds

@@ -198,9 +198,18 @@ pub(crate) fn seconds(text: &str) -> Result<f64, String> {
 /// Parses a time with a unit, or a number of seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
     let seconds = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    // The length of a year or a month needs a date from which it counts.
+    let with_unit = || {
+        text.parse::<jiff::Span>()
+            .ok()?
+            .to_duration(jiff::civil::date(2001, 1, 1))
+            .ok()?
+            .try_into()
+            .ok()
+    };
     let fits = |time: &Duration| time.as_millis() > 0 && time.as_secs() <= 100 * 366 * 86_400;
     seconds
-        .or(humantime::parse_duration(text).ok())
+        .or_else(with_unit)
         .filter(fits)
         .ok_or("take a time from 1ms to 100y, such as 30s, 10m or 2h")
 }

@@ -16,10 +16,8 @@ use super::output::{Exit, Verdict, fail, fail_by, grouped, say, warn};
 use super::restore::{Restore, StateFile, convert, explain_revision};
 use super::snapshot::open;
 use crate::config::key_file::{KEY_FILE, KeyFile};
-use crate::config::sample::{begin_with, with_key_file, with_tolerant_timing};
-use crate::config::{
-    Address, BEGINS, ClusterConfig, ConfigError, MemberConfig, check_name, unclear_number,
-};
+use crate::config::sample::{begin_with, with_key_file, with_tolerant_timing, without_keys};
+use crate::config::{Address, BEGINS, ClusterConfig, ConfigError, MemberConfig, check_name};
 use crate::env::Environment;
 use crate::member::Member;
 use crate::storage::journal::segment::SEGMENT;
@@ -77,10 +75,10 @@ pub(super) struct Layout {
     /// The lowest port that a member uses. Each member uses two ports.
     #[arg(long, default_value_t = PORT, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     port: u16,
-    /// Create no keys. Whoever can listen to the network can then write to the cluster.
+    /// Create no keys, for a cluster on this machine. It encrypts all the same, but whoever knows its id can read and write.
     #[arg(long)]
     no_keys: bool,
-    /// New keys are always encrypted keys.
+    /// It has no effect, because all traffic is encrypted.
     #[arg(long, conflicts_with = "no_keys", hide = true)]
     encrypted: bool,
     #[arg(skip)]
@@ -124,8 +122,14 @@ pub(super) fn found(
 ) -> Exit {
     check_name(&args.name, "a cluster, and of its folder").map_err(fail_by(Verdict::BadUse))?;
     let machines = machines(&args.hosts, args.port).map_err(fail_by(Verdict::BadUse))?;
+    if args.no_keys && !machines.iter().all(|(leader, _)| leader.is_loopback()) {
+        let why =
+            "--no-keys is only for a cluster on one machine, at loopback addresses: leave it out";
+        return Err(fail(why, Verdict::BadUse));
+    }
+    let mut ports = u32::from(args.port)..;
     let text = match args.hosts.is_empty() {
-        true => ClusterConfig::sample(&args.name, args.members, args.port),
+        true => without_keys(&args.name, args.members, || ports.next().unwrap_or_default()),
         false => ClusterConfig::sample_on(&args.name, &machines),
     };
     let mut text =
@@ -211,10 +215,7 @@ pub(super) fn address(host: &str, port: u16) -> Result<Address, String> {
     let written = bracketed.unwrap_or_else(|_| host.to_owned());
     format!("{written}:{port}").parse::<Address>().map_err(|()| {
         let shown = host.escape_debug();
-        unclear_number(host).map_or_else(
-            || format!("--host {shown} is no machine: say its name or its address, without a port"),
-            |what| format!("--host: {what}"),
-        )
+        format!("--host {shown} is no machine: say its name or its address, without a port")
     })
 }
 
@@ -342,7 +343,6 @@ mod tests {
         for bad in ["", " ", "a:7101", "a/b", "a\"\nid = \"1", "[::", "ключ"] {
             assert!(machine(bad).unwrap_err().contains("is no machine"), "{bad}");
         }
-        assert!(machine("192.0.2.010").unwrap_err().contains("write 192.0.2.10"));
         let twice = ["a".to_owned(), "a".to_owned()];
         assert!(machines(&twice, 7101).unwrap_err().contains("stands there twice"));
     }

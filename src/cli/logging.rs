@@ -2,7 +2,6 @@
 
 use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
-use std::time::SystemTime;
 
 use tracing_subscriber::filter::{LevelFilter, Targets, filter_fn};
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
@@ -82,7 +81,7 @@ pub(super) fn change_level(is_more: bool) -> Option<String> {
 /// A line in the format of the log, for words that no level hides.
 pub(super) fn line(level: &str, words: &str) -> String {
     let Some((Format::Json, ..)) = LOG.get() else { return format!("{words}\n") };
-    let time = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
+    let time = format!("{:.6}", jiff::Timestamp::now());
     format!(
         "{}\n",
         serde_json::json!({ "timestamp": time, "level": level, "message": words.trim() })

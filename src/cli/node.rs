@@ -14,7 +14,7 @@ use super::output::{Exit, Verdict, announce, fail, fail_by, warn};
 use super::{Application, logging, metrics};
 use crate::config::{ClusterConfig, MemberConfig};
 use crate::member::{Conditions, FailedRole, Member, MemberError, RunningRole};
-use crate::membership::NEWEST_VERSION;
+use crate::membership::VERSION;
 use crate::net::lossy::Losses;
 use crate::system::signals::{Signalled, on_signals};
 use crate::web::hosts::host_name;
@@ -120,9 +120,9 @@ impl Args {
     fn speaks(&self) -> u8 {
         #[cfg(feature = "lab")]
         if self.made_up_version {
-            return NEWEST_VERSION + 1;
+            return VERSION + 1;
         }
-        NEWEST_VERSION
+        VERSION
     }
 }
 
@@ -171,10 +171,10 @@ pub(super) fn run(args: &Args, mut application: Application) -> Exit {
         return Ok(Verdict::Holds);
     };
     member.roles().iter().for_each(|role| introduce(&args.name, role));
-    serve_metrics(args, &config, &member)?;
+    serve_metrics(args, member.config(), &member)?;
     application
         .beside
-        .map_or(Ok(()), |start| start(&member, &config))
+        .map_or(Ok(()), |start| start(&member, member.config()))
         .map_err(fail_by(Verdict::Fails))?;
     if let Some(finish) = application.before_stop {
         member.wait_for_end(&signals);

@@ -172,8 +172,6 @@ fn fetch(
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<(), BackupError> {
     while !download.is_whole() {
-        // Only the first answer may tell whether the cluster speaks QUIC.
-        download = download.over(net);
         if let Some(question) = download.next_question(net.now())? {
             ask(net, leader.party, &question)?;
         }
@@ -209,7 +207,6 @@ pub struct Download {
     gives_up_at: Instant,
     /// The first instance that the leader does not know; `None` if the leader knows enough.
     behind: Option<Instance>,
-    is_by_quic: bool,
     buggify: Buggify,
 }
 
@@ -229,14 +226,8 @@ impl Download {
             within,
             gives_up_at: now + within,
             behind: None,
-            is_by_quic: false,
             buggify: Buggify::NONE,
         }
-    }
-
-    /// Returns the same download for a client with this network.
-    pub(crate) fn over(self, net: &Net) -> Self {
-        Download { is_by_quic: net.uses_quic(), ..self }
     }
 
     pub(crate) fn buggified(self, buggify: Buggify) -> Self {
@@ -264,9 +255,6 @@ impl Download {
             )));
         }
         if let Some(fetch) = &mut self.fetch {
-            if self.is_by_quic {
-                fetch.on_quic();
-            }
             return Ok(fetch.next_question(now));
         }
         if now < self.asks_at {

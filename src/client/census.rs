@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
@@ -34,8 +33,8 @@ const FRESH: Duration = Duration::from_secs(2);
 struct Answer {
     gossip: GossipMessage,
     at: Instant,
-    /// A random number that the sender has drawn at its start. 0.1.3 sends none.
-    incarnation: Option<NonZeroU32>,
+    /// A random number that the sender has drawn at its start.
+    incarnation: u32,
 }
 
 /// The last answers from one address. The two roles of a member may share it.
@@ -190,7 +189,7 @@ impl Census {
             return Ok(());
         }
         if let Ok(gossip) = opened.message() {
-            let incarnation = NonZeroU32::new(opened.header.incarnation);
+            let incarnation = opened.header.incarnation;
             self.on_answer(Answer { gossip, at: now, incarnation });
         }
         if self.confirmation.hear(&opened) {
@@ -225,7 +224,7 @@ impl Census {
     /// True if this role answers at its known address, and another process may answer at this one. One process may have
     /// both, as when one address is the host name of the other.
     pub(super) fn runs_twice(&self, role: &MemberRole, address: &Address) -> bool {
-        let incarnation = |at: &Address| self.recent(at, RoleKind::of(role))?.incarnation;
+        let incarnation = |at: &Address| Some(self.recent(at, RoleKind::of(role))?.incarnation);
         let Some(known) = self.config.address(role).filter(|known| known != address) else {
             return false;
         };
@@ -503,19 +502,15 @@ mod tests {
             [config.address(&role).unwrap(), other.clone()].into_iter().zip(incarnations)
         {
             let gossip = GossipMessage { role: role.name(), disk: role.disk, ..Default::default() };
-            let answer =
-                Answer { gossip, at: census.now(), incarnation: NonZeroU32::new(incarnation) };
+            let answer = Answer { gossip, at: census.now(), incarnation };
             census.answers.iter_mut().find(|(at, _)| *at == address).unwrap().1.set(answer);
         }
         census.runs_twice(&role, &other)
     }
 
-    /// 0.1.3 sends 0.
     #[test]
     fn two_addresses_belong_to_one_process_only_if_it_names_one_incarnation() {
         assert!(!runs_twice([7, 7]));
-        for incarnations in [[7, 8], [0, 7], [7, 0], [0, 0]] {
-            assert!(runs_twice(incarnations), "{incarnations:?}");
-        }
+        assert!(runs_twice([7, 8]));
     }
 }

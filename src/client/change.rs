@@ -533,23 +533,8 @@ impl Change {
         if let Some(words) = renewed(next).find_map(|role| fitness::unreached(census, role)) {
             return Err(Refused(words));
         }
-        let mut learners = renewed(next).filter(|role| role.is_learner);
-        if let Some(old) = learners.find_map(|role| fitness::untried(census, role)) {
-            return Err(Refused(format!(
-                "{old} runs synod 0.1.2, which knows no learners: upgrade it first"
-            )));
-        }
         let mut empty = renewed(next).filter(|role| role.since > next.epoch.number);
-        let words = empty.find_map(|role| fitness::cramped(census, role)).or_else(|| {
-            let old = renewed(next).find_map(|role| fitness::untried(census, role))?;
-            needs_newcomer(next, census).then(|| {
-                format!(
-                    "the cluster would have no quorum without {}, and {old} runs synod 0.1.2, which cannot test \
-                     whether the members reach it. Upgrade {old} first, or say --force if you are sure",
-                    self.member.name
-                )
-            })
-        });
+        let words = empty.find_map(|role| fitness::cramped(census, role));
         words.filter(|_| !self.is_forced).map_or(Ok(()), |words| Err(Refused(words)))
     }
 
@@ -639,7 +624,7 @@ enum Next {
 impl Changing {
     pub(crate) fn new(change: Change, mut census: Census, within: Duration) -> Self {
         census.include(change.member.addresses().cloned().collect());
-        // With this in every gossip message, an answer without findings is that of an older program.
+        // This asks each role for its findings.
         census.trial = Some(Trial::Ask { number: census.token, addresses: Vec::new() });
         let (began, waits_for) = (census.now(), String::new());
         let deadline = began + within.min(LONGEST);

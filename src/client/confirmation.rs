@@ -112,7 +112,7 @@ impl Confirmation {
                 self.token = self.token.wrapping_add(4);
                 (Owed::Members, incarnation)
             }
-            // The gossip of 0.1.3 names no incarnation. The next answer shows that the incarnation has not ended.
+            // The next answer shows that the incarnation has not ended since.
             (Kind::Gossip, Some((Owed::Members, incarnation)))
                 if frame.message().is_ok_and(|it: GossipMessage| it.token == self.token) =>
             {

@@ -48,11 +48,10 @@ use super::net::{Inbox, Net};
 use crate::config::ClusterConfig;
 use crate::env::buggify::{Limit, Site};
 use crate::env::{LONGEST, earlier};
-use crate::membership::EVEN_STRIDES_VERSION;
 use crate::membership::party::Party;
 use crate::wire::notice::Notice;
 use crate::wire::receipt::Receipt;
-use crate::wire::{Kind, Opened, Width, WireError};
+use crate::wire::{Kind, Opened, WireError};
 
 /// The idle time after which a session gives up its lease. A request sent under an expired lease has an unknown
 /// outcome. An idle session gives up its lease before the lease can expire: a lease lasts 30 seconds, unless other
@@ -68,9 +67,6 @@ const FAILOVER_ELECTIONS: u32 = 4;
 
 /// The first handle of a request that has waited in the backlog. Sessions never give such high handles.
 const FIRST_BACKLOG_HANDLE: u64 = 3 << 62;
-
-/// After a retry, frames are [narrow](Width) for this time, because the network may lose datagrams.
-const WARY: Duration = Duration::from_secs(2);
 
 /// The reason why a client cannot send a request.
 #[derive(Debug, Error)]
@@ -142,8 +138,6 @@ pub struct Driver {
     next_backlog_handle: u64,
     flow: Flow,
     frames: Frames,
-    /// The time from which frames are wide again.
-    wary_until: Option<Instant>,
     ended: VecDeque<EndedRequest>,
     named: VecDeque<(SessionKey, Handle, RequestId)>,
     /// The sessions that reserve names for requests.
@@ -203,7 +197,6 @@ impl Driver {
             next_backlog_handle: FIRST_BACKLOG_HANDLE,
             flow: Flow::default(),
             frames: Frames::default(),
-            wary_until: None,
             ended: VecDeque::new(),
             named: VecDeque::new(),
             naming: Vec::new(),
@@ -230,7 +223,6 @@ impl Driver {
         let pieces = PieceSettings {
             at_once: buggify.limit(PIECES_AT_ONCE),
             loses_pieces: buggify.has(Site::LostPieces),
-            ..PieceSettings::USUAL
         };
         Ok(Session::new(number, first, leaders, self.window).with_piece_settings(pieces))
     }
@@ -381,9 +373,6 @@ impl Driver {
         if driven.timers.close.take_if(|at| *at <= now).is_some() {
             driven.session.close(&mut self.asking);
         }
-        if wait.bytes > MAX_COMMAND && self.net.version() >= EVEN_STRIDES_VERSION {
-            driven.session.use_even_strides();
-        }
         let was_idle = driven.session.is_idle();
         if was_idle {
             self.retry_timeout.expire(now);
@@ -483,9 +472,6 @@ impl Driver {
             let leaders = self.net.leaders();
             self.sessions.iter_mut().for_each(|driven| driven.session.set_leaders(leaders));
             self.frames.renew_headers(&self.net, now);
-        }
-        if opened.kind == Kind::Report {
-            self.flow.on_older_leader();
         }
         if opened.kind == Kind::Receipts {
             self.frames.on_receipt(now);
@@ -629,7 +615,6 @@ impl Driver {
         offer: Offer,
         now: Instant,
     ) -> Result<(), WireError> {
-        let width = self.width();
         let Some(driven) = self.sessions.get(key.0) else { return Ok(()) };
         for (leader, message) in self.asking.sends.drain(..) {
             let mut deadline = driven.timers.last_deadline();
@@ -646,13 +631,9 @@ impl Driver {
                 }
             }
             let envelope = Envelope { from: key, to: leader, message: &message, deadline };
-            self.frames.push(&self.net, envelope, width, now)?;
+            self.frames.push(&self.net, envelope, now)?;
         }
         Ok(())
-    }
-
-    fn width(&self) -> Width {
-        if self.wary_until.is_some() { Width::Narrow } else { Width::Wide }
     }
 
     #[inline]
@@ -709,7 +690,6 @@ impl Driver {
     /// timer was due.
     #[inline]
     fn run_timers(&mut self, now: Instant) -> Result<bool, ClientError> {
-        self.wary_until.take_if(|until| *until <= now);
         if self.next_alarm().is_none_or(|at| at > now) || !self.is_timer_due(now) {
             return Ok(false);
         }
@@ -809,11 +789,7 @@ impl Driver {
                 self.probe(key, occasion.back_off, now)?;
             }
         }
-        let repetitions = self.flow.repetitions;
         self.handle_outputs(key, false, occasion, now)?;
-        if self.flow.repetitions != repetitions {
-            self.wary_until = Some(now + WARY);
-        }
         Ok(())
     }
 
@@ -837,13 +813,12 @@ impl Driver {
     /// Sends all that may be sent now.
     fn transmit(&mut self, now: Instant) -> Result<(), ClientError> {
         self.frames.resume(&self.net, now);
-        let width = self.width();
         while let Some((key, to, command)) = self.flow.next(|to| self.frames.is_full(to), now) {
             let deadline =
                 self.sessions.get(key.0).and_then(|driven| driven.deadline_of(command.id));
             let envelope =
                 Envelope { from: key, to, message: &Message::Request(command), deadline };
-            self.frames.push(&self.net, envelope, width, now)?;
+            self.frames.push(&self.net, envelope, now)?;
         }
         for is_read in [true, false] {
             while !self.backlogs.get(is_read).is_empty()

@@ -11,7 +11,7 @@ mod confirmation;
 pub mod cursor;
 pub mod driver;
 pub mod health;
-mod negotiation;
+mod links;
 pub mod net;
 pub mod status_client;
 

@@ -1,4 +1,4 @@
-//! The client's side of the network, which sends frames to the members and reassembles frames that arrive in parts.
+//! The client's side of the network, which sends frames to the members and receives their answers.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -9,28 +9,24 @@ use std::task::{Wake, Waker};
 use std::time::{Duration, Instant};
 
 use synod_machine::kv::KvStore;
-use synod_paxos::Invariants;
 use synod_paxos::limits::MAX_DATAGRAM;
 
-use super::negotiation::Negotiation;
-use crate::config::resolver::{keep_placed, place};
+use super::links::{Socket, ThroughMember};
 use crate::config::{Address, ClusterConfig};
 use crate::env::Environment;
 use crate::env::buggify::Site;
 use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::net::local::{ClientEnd, LocalLink};
-use crate::net::pump::{Received, Source};
-use crate::net::quic::{FIRST_VERSION, Quic};
-use crate::net::udp::{Udp, canonical};
-use crate::net::waiter::Waiter;
+use crate::net::pump::Received;
+use crate::net::quic::Ways;
+use crate::net::udp::canonical;
 use crate::system::sockets::is_full;
 use crate::wire::datagram::{BATCH_BYTES, Datagram};
-use crate::wire::fragments::Assembly;
 use crate::wire::gossip::GossipMessage;
-use crate::wire::keys::{Access, Keyring, Quota};
+use crate::wire::keys::{Access, Quota};
 use crate::wire::me::Me;
-use crate::wire::{Header, Kind, OpenedDatagram, Width, WireError, encode_one};
+use crate::wire::{Header, OpenedDatagram};
 
 /// [`Net::receive_arrived`] reads at most this often, and at most [`BATCH_BYTES`], so that a flood cannot stop timers.
 const MAX_READS: usize = 4096;
@@ -53,16 +49,11 @@ pub trait Link: Debug + Send + Sync {
     /// without a datagram. If the time is over, it still takes a datagram that has arrived.
     fn receive(&self, buffer: &mut [u8], until: Instant) -> io::Result<Received>;
 
-    fn address(&self, of: Party) -> Option<SocketAddr>;
+    fn addresses(&self, of: Party) -> Ways;
 
-    /// See [`Source::admit`].
+    /// See [`Source::admit`](crate::net::pump::Source::admit).
     fn admit(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
         received.admit_all(buffer, frames);
-    }
-
-    /// The QUIC side of the socket; `None` if it only has plain datagrams.
-    fn quic(&self) -> Option<&Quic> {
-        None
     }
 
     /// If a member is known to be alive, and has not had time for this client's handshake yet, returns how long the
@@ -84,91 +75,21 @@ pub trait Link: Debug + Send + Sync {
     fn wake(&self) {}
 
     /// Replaces the addresses of all parties.
-    fn place(&self, _me: &Me, _book: &[(Party, Address)]) {}
-}
-
-/// A real socket.
-#[derive(Debug)]
-struct Socket {
-    udp: Arc<Udp>,
-    /// Only a client that other threads wake needs it.
-    waiter: Option<Waiter>,
-}
-
-impl Link for Socket {
-    fn send(&self, to: Party, frame: &[u8]) -> io::Result<()> {
-        let to = to.id().ok_or_else(|| io::Error::other("it is no member"))?;
-        Udp::send(&self.udp, to, frame)
-    }
-
-    fn receive(&self, buffer: &mut [u8], until: Instant) -> io::Result<Received> {
-        let until = self.udp.run_timers().map_or(until, |deadline| until.min(deadline));
-        match &self.waiter {
-            Some(waiter) => waiter.receive_before(buffer, until),
-            None => self.udp.receive_before(buffer, until),
-        }
-    }
-
-    fn address(&self, of: Party) -> Option<SocketAddr> {
-        self.udp.addresses().address(of.id()?)
-    }
-
-    fn admit(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
-        self.udp.admit(received, buffer, frames);
-    }
-
-    fn quic(&self) -> Option<&Quic> {
-        Some(self.udp.quic())
-    }
-
-    fn handshake_wait(&self, member: Party) -> Option<Duration> {
-        self.udp.handshake_wait(member.id()?)
-    }
-
-    fn rights(&self) -> (Access, Option<Arc<Quota>>) {
-        let keys = self.udp.keyring().read();
-        keys.own
-            .map_or((Access::Member, None), |own| (own.access, keys.quotas.get(&own.id).cloned()))
-    }
-
-    fn is_refused(&self) -> bool {
-        self.udp.unauthenticated.get() > 0
-    }
-
-    fn wake(&self) {
-        self.waiter.iter().for_each(Waiter::wake);
-    }
-
-    fn place(&self, me: &Me, book: &[(Party, Address)]) {
-        place(&self.udp, me, book);
-    }
+    fn place(&self, _book: &[(Party, Address)]) {}
 }
 
 /// The client's side of the network.
 #[derive(Debug)]
 pub struct Net {
     link: Arc<dyn Link>,
-    /// The way to the leader of the same process, for a client of a member.
+    /// Where the answers arrive, for a client that uses the socket of a member.
     local: Option<ClientEnd>,
     environment: Environment,
-    /// The maximum size of a datagram.
-    path: usize,
     /// The client's identity as a sender in its cluster.
     me: Me,
     config: ClusterConfig,
     /// The members of the configuration, or those of a later epoch that a leader has told of.
     members: Mutex<Membership>,
-    /// `None` if the key and the file tell whether to use QUIC.
-    negotiation: Option<Negotiation>,
-}
-
-/// Switches a link to QUIC if the members of this epoch speak it. It never switches back.
-fn follow_version(link: &dyn Link, members: &Membership) {
-    if members.version >= FIRST_VERSION
-        && let Some(quic) = link.quic()
-    {
-        quic.set_versions(members.version, members.version);
-    }
 }
 
 /// Ends the wait for a datagram.
@@ -180,7 +101,7 @@ impl Wake for WakesLink {
     }
 }
 
-/// Received datagrams, and the parts of incomplete messages.
+/// Received frames.
 #[derive(Debug)]
 pub struct Inbox {
     buffer: Vec<u8>,
@@ -188,13 +109,12 @@ pub struct Inbox {
     admitted: Vec<Datagram>,
     /// Datagrams that have arrived but are not handled yet.
     came: VecDeque<Datagram>,
-    assembly: Assembly,
 }
 
 impl Default for Inbox {
     fn default() -> Self {
         let (buffer, came) = (vec![0; MAX_DATAGRAM + 1], VecDeque::new());
-        Inbox { buffer, admitted: Vec::new(), came, assembly: Assembly::default() }
+        Inbox { buffer, admitted: Vec::new(), came }
     }
 }
 
@@ -203,64 +123,45 @@ impl Inbox {
     pub(crate) fn is_empty(&self) -> bool {
         self.came.is_empty()
     }
-
-    pub(crate) fn invariants(&self) -> Invariants {
-        self.assembly.invariants()
-    }
 }
 
 impl Net {
-    /// Opens a socket to the members of this cluster. Background threads keep the members' addresses up to date.
+    /// Opens the way to the members of this cluster. Background threads keep the members' addresses up to date.
     pub(crate) fn new(config: &ClusterConfig) -> io::Result<Self> {
-        Net::open(config, &config.client_keys()?, false)
+        Net::open(config, false)
     }
 
     /// Like [`new`](Self::new), for a client that other threads [`wake`](Self::wake).
     pub(crate) fn wakeable(config: &ClusterConfig) -> io::Result<Self> {
-        Net::open(config, &config.client_keys()?, true)
+        Net::open(config, true)
     }
 
-    /// Like [`wakeable`](Self::wakeable), for a client in the process of a member with these keys.
-    pub(crate) fn of_member(
-        config: &ClusterConfig,
-        keys: &Arc<Keyring>,
-        local_link: Arc<LocalLink>,
-    ) -> io::Result<Self> {
-        Net::open(config, keys, true)?.with_local_link(local_link)
+    fn open(config: &ClusterConfig, is_wakeable: bool) -> io::Result<Self> {
+        let over = |link| Net::over(link, config, Environment::system());
+        match &config.settings.own_port {
+            Some(port) => {
+                over(Box::new(ThroughMember::new(config, port))).with_local_link(&port.link)
+            }
+            None => Ok(over(Box::new(Socket::open(config, &config.client_keys()?, is_wakeable)?))),
+        }
     }
 
-    /// Sends frames for the leader at the other end of this link in memory.
-    pub(crate) fn with_local_link(self, local_link: Arc<LocalLink>) -> io::Result<Self> {
+    /// Takes a channel of this link, on which the answers arrive.
+    pub(crate) fn with_local_link(mut self, local_link: &LocalLink) -> io::Result<Self> {
         let waker = Waker::from(Arc::new(WakesLink(Arc::clone(&self.link))));
-        Ok(Net { local: Some(ClientEnd::new(local_link, waker)?), ..self })
-    }
-
-    fn open(config: &ClusterConfig, keys: &Arc<Keyring>, is_wakeable: bool) -> io::Result<Self> {
-        let only_v4 = config.parties().all(|(_, it)| it.ip().is_some_and(|ip| ip.is_ipv4()));
-        let udp = Arc::new(Udp::bind_anywhere(config.path(), only_v4)?.with_keys(keys, None));
-        let waiter = is_wakeable.then(|| Waiter::new(Arc::clone(&udp))).transpose()?;
-        keep_placed(&udp, config);
-        Ok(Net::over(Box::new(Socket { udp, waiter }), config, Environment::system()))
+        let end = ClientEnd::new(local_link, waker)?;
+        self.me.channel = end.channel;
+        Ok(Net { local: Some(end), ..self })
     }
 
     pub fn over(link: Box<dyn Link>, config: &ClusterConfig, environment: Environment) -> Self {
-        let members = config.listed();
-        follow_version(&*link, &members);
-        let is_undecided = link.quic().is_some_and(|quic| quic.can_dial() && !quic.dials());
-        // A system without random numbers fails soon, when the client needs a number for itself.
-        let token = || environment.unique().unwrap_or_default() as u64;
-        let negotiation = is_undecided.then(|| Negotiation::new(token()));
-        let me = Me::new(Party::Client, Arc::new(config.identity()));
-        let link = link.into();
         Net {
-            link,
+            link: link.into(),
             local: None,
             environment,
-            path: config.path(),
-            me,
+            me: Me::new(Party::Client, Arc::new(config.identity())),
             config: config.clone(),
-            members: Mutex::new(members),
-            negotiation,
+            members: Mutex::new(config.listed()),
         }
     }
 
@@ -268,13 +169,8 @@ impl Net {
         self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the version of the protocol that the cluster is known to have reached.
-    pub(super) fn version(&self) -> u8 {
-        self.members().version
-    }
-
     pub(crate) fn place(&self, book: Vec<(Party, Address)>) {
-        self.link.place(&self.me, &book);
+        self.link.place(&book);
     }
 
     /// Continues with the members in a gossip message, if they are those of a later epoch.
@@ -287,44 +183,13 @@ impl Net {
                     .filter_map(|role| Some((role.party, self.config.address(role)?)))
                     .collect(),
             );
-            follow_version(&*self.link, &later);
             *members = later;
-        }
-    }
-
-    /// Ends the negotiation if this frame answers its question, and then returns true.
-    fn ends_negotiation(&self, frame: &OpenedDatagram) -> bool {
-        let (Some(negotiation), opened) = (&self.negotiation, frame.opened()) else { return false };
-        if opened.kind != Kind::Gossip || !self.me.is_of_cluster(&opened.header) {
-            return false;
-        }
-        let Some(answer) = opened.message().ok().filter(|it| negotiation.is_answered_by(it)) else {
-            return false;
-        };
-        if let Some(members) = answer.epoch.and_then(|epoch| Membership::of(&epoch, false)) {
-            follow_version(&*self.link, &members);
-        }
-        for (to, frame) in negotiation.end(self.now()) {
-            // Its sender repeats a frame that is lost.
-            let _ = self.link.send(to, &frame);
-        }
-        true
-    }
-
-    /// Sends a frame over the link, or holds it back until the negotiation has ended.
-    fn send_over_link(&self, to: Party, frame: &[u8]) -> io::Result<()> {
-        match self.negotiation.as_ref().and_then(|it| it.hold(to, frame, || self.now())) {
-            None => self.link.send(to, frame),
-            Some(question) => {
-                let question = encode_one(self.me.header(Party::Client, 0), &question);
-                self.link.send(to, &question.map_err(io::Error::other)?)
-            }
         }
     }
 
     /// The header of requests, which asks the leader for the members of any later epoch.
     pub fn header(&self, to: Party) -> Header {
-        self.me.header(to, u64::from(self.members().epoch.number) + 1)
+        Header { epoch: Some(self.members().epoch.number), ..self.me.header(to, 0) }
     }
 
     /// The hosts of members that have no known address now.
@@ -377,10 +242,6 @@ impl Net {
         self.link.is_refused()
     }
 
-    pub fn uses_quic(&self) -> bool {
-        self.link.quic().is_some_and(Quic::dials)
-    }
-
     /// See [`Link::handshake_wait`].
     pub(crate) fn handshake_wait(&self, member: Party) -> Option<Duration> {
         self.link.handshake_wait(member)
@@ -395,7 +256,7 @@ impl Net {
     }
 
     pub(crate) fn knows(&self, party: Party) -> bool {
-        self.link.address(party).is_some()
+        !self.link.addresses(party).is_empty()
     }
 
     pub(crate) fn me(&self) -> &Me {
@@ -407,11 +268,6 @@ impl Net {
         let members = self.members();
         let leaders = members.active().filter(|role| role.is_leader());
         leaders.map(|role| usize::from(role.party.place()) + 1).max().unwrap_or(1)
-    }
-
-    /// The maximum size of a frame with several messages, in bytes.
-    pub(crate) fn bundle(&self, width: Width) -> usize {
-        width.bytes(self.path)
     }
 
     /// Sends a frame to a role of a member. Returns false if the operating system refused to send the frame. A refusal
@@ -428,11 +284,7 @@ impl Net {
         if self.environment.happens(Site::RefusedSends, 0.05) {
             return SendResult::Full;
         }
-        let in_memory = match &self.local {
-            Some(local) => local.send((to, self.members().epoch.number), frame),
-            None => None,
-        };
-        match in_memory.unwrap_or_else(|| self.send_over_link(to, frame)) {
+        match self.link.send(to, frame) {
             Ok(()) => SendResult::Sent,
             Err(error) if is_full(&error) => SendResult::Full,
             Err(error) => {
@@ -445,7 +297,7 @@ impl Net {
     pub(crate) fn is_at(&self, party: Party, address: SocketAddr) -> bool {
         // The configured address of a member has no scope.
         let place = |address| (canonical(address).ip(), address.port());
-        self.link.address(party).map(place) == Some(place(address))
+        self.link.addresses(party).into_iter().any(|own| place(own) == place(address))
     }
 
     pub(crate) fn environment(&self) -> &Environment {
@@ -466,8 +318,8 @@ impl Net {
         Ok(None)
     }
 
-    /// Waits for one datagram, and returns the frame that this datagram contains or completes. Returns `None` if the
-    /// frame is incomplete or malformed, if the time `until` passes, or if another thread calls [`wake`](Self::wake).
+    /// Waits for one datagram, and returns the frame that this datagram contains or completes. Returns `None` if there
+    /// is no such frame, if the time `until` passes, or if another thread calls [`wake`](Self::wake).
     pub fn receive_once(
         &self,
         inbox: &mut Inbox,
@@ -482,12 +334,8 @@ impl Net {
         }
         let Some(datagram) = inbox.came.pop_front() else { return Ok(None) };
         let from = datagram.from;
-        let frame = self.complete(&mut inbox.assembly, datagram);
-        let frame = frame.unwrap_or_else(|error| {
-            tracing::debug!(%from, %error, "malformed datagram");
-            None
-        });
-        Ok(frame.filter(|frame| !self.ends_negotiation(frame)))
+        let frame = OpenedDatagram::new(datagram);
+        Ok(frame.inspect_err(|error| tracing::debug!(%from, %error, "malformed frame")).ok())
     }
 
     /// Moves the datagrams that have arrived to the inbox, without waiting. It may use up a [`wake`](Self::wake).
@@ -522,24 +370,5 @@ impl Net {
     pub(crate) fn rest(&self, inbox: &mut Inbox, until: Instant) -> io::Result<()> {
         while self.receive(inbox, until)?.is_some() {}
         Ok(())
-    }
-
-    /// Returns the frame that a datagram contains or completes.
-    fn complete(
-        &self,
-        assembly: &mut Assembly,
-        datagram: Datagram,
-    ) -> Result<Option<OpenedDatagram>, WireError> {
-        let (from, datagram) = (datagram.from, OpenedDatagram::new(datagram)?);
-        let opened = datagram.opened();
-        if opened.kind != Kind::Fragment {
-            return Ok(Some(datagram));
-        }
-        // Parts from other clusters are dropped here, so that they use no memory.
-        if !self.me.is_meant(&opened.header) {
-            return Ok(None);
-        }
-        let whole = assembly.add(from, &opened, self.environment.now())?;
-        whole.map(|bytes| OpenedDatagram::new(Datagram::new(from, bytes))).transpose()
     }
 }

@@ -17,8 +17,7 @@ use crate::env::LONGEST;
 use crate::membership::Membership;
 use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
 use crate::status::{
-    Concerns, LeaderStatus, Noticed, Page, Report, RoleFinding, RoleStatus, Status, StatusRequest,
-    Versions, Work,
+    LeaderStatus, Noticed, Page, Report, RoleStatus, Status, StatusRequest, Versions,
 };
 use crate::storage::history_hash::HistoryDigest;
 use crate::wire::gossip::GossipMessage;
@@ -27,7 +26,7 @@ use crate::wire::{Kind, Opened, WireError, encode_one};
 
 const TIMEOUT: Duration = Duration::from_millis(100);
 
-/// How often a role is asked again for findings that have not arrived. Members before 0.1.4 never send them.
+/// How often a role is asked again for findings that have not arrived.
 const MAX_REPEATS: usize = 2;
 
 /// The reason why a status request failed.
@@ -105,7 +104,7 @@ pub type Digests = (Instance, BTreeMap<Party, HistoryDigest>);
 pub struct Checkup {
     /// All roles with their answers, in the order of the configuration.
     pub found: Vec<Place>,
-    /// What each role has noticed. Members of earlier versions do not report this.
+    /// What each role has noticed.
     pub noticed: BTreeMap<Party, Noticed>,
     /// The digests of the leaders' histories, at the end of each history.
     pub digests: Vec<Digests>,
@@ -127,9 +126,6 @@ struct Heard {
     reports: BTreeMap<Party, Report>,
     /// The answers to [`StatusRequest::Noticed`], which the client sends together with [`StatusRequest::Status`].
     noticed: BTreeMap<Party, Noticed>,
-    concerns: BTreeMap<Party, Concerns>,
-    work: BTreeMap<Party, Work>,
-    findings: BTreeMap<Party, Vec<RoleFinding>>,
     /// For each role at whose address another process has answered, a description of this process.
     strangers: BTreeMap<Party, String>,
 }
@@ -154,18 +150,9 @@ impl Heard {
         self.reports.iter().any(lacks)
     }
 
-    /// True if a role has reported its status, but some of what it has noticed may be lost.
+    /// True if this role has reported its status, but not what it has noticed.
     fn is_incomplete(&self, party: Party) -> bool {
-        let has_all = self.noticed.contains_key(&party) && self.findings.contains_key(&party);
-        self.reports.contains_key(&party) && !has_all
-    }
-
-    /// Adds the answers to a repeated question.
-    fn update(&mut self, later: Heard) {
-        self.noticed.extend(later.noticed);
-        self.concerns.extend(later.concerns);
-        self.work.extend(later.work);
-        self.findings.extend(later.findings);
+        self.reports.contains_key(&party) && !self.noticed.contains_key(&party)
     }
 
     /// The reports of the members, or an error if only other processes have answered.
@@ -207,13 +194,9 @@ impl StatusClient {
         for member in &config.members {
             for (part, place) in ROLE_KINDS.into_iter().zip(&mut places) {
                 let Some(address) = part.address(member) else { continue };
+                let party = part.party(member.place(part).map_or(*place, usize::from));
                 let (member, address) = (member.name.clone(), address.clone());
-                members.push(Endpoint {
-                    member,
-                    part,
-                    party: part.party(address.place().map_or(*place, usize::from)),
-                    address,
-                });
+                members.push(Endpoint { member, part, party, address });
                 *place += 1;
             }
         }
@@ -276,16 +259,9 @@ impl StatusClient {
         for _ in 0..MAX_REPEATS {
             let mut incomplete = everybody.clone();
             incomplete.retain(|role| heard.is_incomplete(role.party));
-            heard.update(self.ask(StatusRequest::Status, &incomplete, within.min(TIMEOUT))?);
-        }
-        for (party, findings) in std::mem::take(&mut heard.findings) {
-            heard.noticed.entry(party).or_default().findings = findings;
-        }
-        for (party, concerns) in std::mem::take(&mut heard.concerns) {
-            heard.noticed.entry(party).or_default().concerns = concerns;
-        }
-        for (party, work) in std::mem::take(&mut heard.work) {
-            heard.noticed.entry(party).or_default().work = work;
+            heard
+                .noticed
+                .extend(self.ask(StatusRequest::Status, &incomplete, within.min(TIMEOUT))?.noticed);
         }
         let mut found = |asked: &Endpoint| match heard.reports.remove(&asked.party) {
             Some(Report::Status(status)) => Found::Up(status),
@@ -525,7 +501,6 @@ impl StatusClient {
         inbox: &mut Inbox,
         heard: &mut Heard,
     ) -> Result<(), StatusError> {
-        // A member of an earlier version never reports what it has noticed.
         while wants_more(heard, whom) || heard.lacks_noticed() {
             let Some(datagram) = self.net.receive(inbox, until)? else { break };
             let (at, opened) = (datagram.from, datagram.opened());
@@ -544,12 +519,6 @@ impl StatusClient {
             {
                 if let Report::Noticed(noticed) = report {
                     heard.noticed.insert(asked.party, noticed);
-                } else if let Report::Concerns(concerns) = report {
-                    heard.concerns.insert(asked.party, concerns);
-                } else if let Report::Work(work) = report {
-                    heard.work.insert(asked.party, work);
-                } else if let Report::Findings(findings) = report {
-                    heard.findings.insert(asked.party, findings);
                 } else if answers(request, &report) {
                     heard.strangers.remove(&asked.party);
                     heard.reports.insert(asked.party, report);

@@ -4,15 +4,12 @@ use std::sync::Arc;
 
 use synod_paxos::{Limits, Quorums};
 
-use super::{ClusterConfig, ConfigError, check_name};
-use crate::compat::Founders;
-use crate::membership::identity::ClusterId;
+use super::{ClusterConfig, ConfigError, Founders, check_name};
 
 impl ClusterConfig {
     /// Returns the error that a file with this configuration would have.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        // Reading a file leaves notes under its cluster's id, which must not change other configurations of this cluster.
-        let text = ClusterConfig { id: ClusterId(!self.id.0), ..self.clone() }.to_toml();
+        let text = self.to_toml();
         let Err(ConfigError { line, what }) = text.parse::<ClusterConfig>() else { return Ok(()) };
         // The program knows no such file, so quote the line in place of its number.
         let setting = text.lines().nth(line - 1).filter(|setting| setting.contains(" = "));
@@ -41,7 +38,7 @@ impl ClusterConfig {
             founder.name = stand_in;
         }
         let founders = Arc::new(Founders { members: founders, quorums: Quorums::Majority });
-        config.change_settings(|settings| settings.founders = Some(Arc::clone(&founders)));
+        config.settings.founders = Some(founders);
         config.cluster = "cluster".to_owned();
         config.limits.lease = super::MAX_COUNT;
         config.limits.reply_bytes = Limits::default().reply_bytes;

@@ -10,11 +10,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use jiff::Timestamp;
 use serde::Deserialize;
 use toml::Spanned;
-use toml::value::{Date, Datetime, Offset, Time};
+use toml::value::Datetime;
 
 use super::{ConfigError, MAX_FILE, check_name};
+use crate::env::Environment;
+use crate::membership::identity::ClusterId;
 use crate::system::files;
 use crate::wire::keys::{Access, Key, Keys, Quota};
 
@@ -25,7 +28,7 @@ const MOST_KEYS: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyFile {
-    /// Datagrams need no tag before this time, so that a running cluster can get its first keys.
+    /// The [open key](Key::open) is valid before this time, so that a running cluster can get its first keys.
     pub optional_until: Option<SystemTime>,
     pub entries: Vec<KeyEntry>,
 }
@@ -42,14 +45,9 @@ pub struct KeyEntry {
 
 impl KeyEntry {
     pub fn draw(name: &str, access: Access, from: Option<SystemTime>) -> io::Result<Self> {
-        use crate::env::Environment;
-        let mut secret = [0; 32];
-        for half in secret.as_chunks_mut().0 {
-            *half = Environment::system().unique()?.to_le_bytes();
-        }
         Ok(KeyEntry {
             name: name.to_owned(),
-            key: Key { is_encrypted: true, ..Key::new(secret, access) },
+            key: Key::new(draw_secret()?, access),
             from,
             until: None,
             quota: None,
@@ -58,6 +56,23 @@ impl KeyEntry {
 
     pub fn is_valid(&self, now: SystemTime) -> bool {
         self.until.is_none_or(|until| now < until)
+    }
+}
+
+pub(crate) fn draw_secret() -> io::Result<[u8; 32]> {
+    let mut secret = [0; 32];
+    for half in secret.as_chunks_mut().0 {
+        *half = Environment::system().unique()?.to_le_bytes();
+    }
+    Ok(secret)
+}
+
+impl super::File<'_> {
+    pub(super) fn key(&self, secret: &Spanned<String>, access: Access) -> Result<Key, ConfigError> {
+        match blake3::Hash::from_hex(secret.get_ref()) {
+            Ok(secret) => Ok(Key::new(secret.into(), access)),
+            Err(_) => self.error(secret.span(), "a secret has 64 hexadecimal digits"),
+        }
     }
 }
 
@@ -79,27 +94,21 @@ struct WrittenKey {
     until: Option<Spanned<Datetime>>,
     prefix: Option<String>,
     quota: Option<NonZeroU64>,
-    #[serde(default)]
-    encrypted: bool,
+    /// Files of 0.1.4 have it.
+    #[serde(default, rename = "encrypted")]
+    _encrypted: bool,
 }
 
 /// `None` unless the time is complete, and in the years 1970 to 9998.
 fn instant(written: &Datetime) -> Option<SystemTime> {
-    let (Date { year, month, day }, Time { hour, minute, second, .. }) =
-        (written.date.filter(|it| it.year < 9999)?, written.time?);
-    let offset = if let Offset::Custom { minutes } = written.offset? { minutes } else { 0 };
-    // Years begin in March here, so that a leap day comes last.
-    let (year, month) = (i64::from(year) - i64::from(month < 3), (i64::from(month) + 9) % 12);
-    let days =
-        365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + i64::from(day)
-            - 719_469;
-    let minutes = (24 * days + i64::from(hour)) * 60 + i64::from(minute) - i64::from(offset);
-    Some(
-        SystemTime::UNIX_EPOCH
-            + Duration::from_secs(
-                u64::try_from(60 * minutes).ok()? + u64::from(second.unwrap_or(0)),
-            ),
-    )
+    let time: Timestamp = written.to_string().parse().ok()?;
+    let is_in_range = time >= Timestamp::UNIX_EPOCH && written.date?.year < 9999;
+    time.try_into().ok().filter(|_| is_in_range)
+}
+
+/// Shows a time as the file has it, in whole seconds.
+pub fn shown_time(time: SystemTime) -> String {
+    format!("{:.0}", Timestamp::try_from(time).unwrap_or(Timestamp::MAX))
 }
 
 impl KeyFile {
@@ -164,29 +173,22 @@ impl KeyFile {
                 it.name == it.key.access.name(),
                 self.entries.iter().position(|other| other.name == it.name),
             );
-            // While tags are optional, no tag is better than a key that others may lack.
+            // While it is valid, the open key is better than a key that others may lack.
             (it.key.access, has_begun || !is_required, name, has_begun, it.from)
         };
         let own = self.entries.iter().filter(|it| it.is_valid(now)).max_by_key(rank);
         own.filter(|own| is_required || own.from <= Some(now))
     }
 
-    pub fn at(&self, now: SystemTime) -> Keys {
+    pub fn at(&self, now: SystemTime, cluster: ClusterId) -> Keys {
         let is_required = self.optional_until.is_none_or(|until| until <= now);
         let valid = self.entries.iter().filter(|entry| entry.is_valid(now));
         let own = self.own(now, is_required);
         let expired = self.entries.iter().max_by_key(|it| it.until);
         let expired = expired.filter(|_| valid.clone().next().is_none());
-        let is_lost = |entry: &KeyEntry| {
-            !entry.is_valid(now) && own.is_none_or(|own| own.key.access < entry.key.access)
-        };
-        Keys {
+        let keys = Keys {
             is_certified: false,
             own: own.map(|own| own.key),
-            has_lost_encrypted_key: self
-                .entries
-                .iter()
-                .any(|it| it.key.is_encrypted && is_lost(it)),
             own_name: own.or(expired).map(|it| it.name.clone()),
             expires: valid
                 .clone()
@@ -197,8 +199,9 @@ impl KeyFile {
                 .filter_map(|it| Some((it.key.id, Arc::new(it.quota.clone()?))))
                 .collect(),
             valid: valid.map(|entry| entry.key).collect(),
-            is_required,
-        }
+            is_open: false,
+        };
+        if is_required { keys } else { keys.with_open_key(cluster) }
     }
 
     pub fn parse(bytes: &[u8]) -> Result<Self, ConfigError> {
@@ -219,14 +222,9 @@ impl KeyFile {
             );
         }
         let mut entries: Vec<KeyEntry> = Vec::new();
-        for WrittenKey { name, role, secret, from, until, prefix, quota, encrypted } in written.key
-        {
+        for WrittenKey { name, role, secret, from, until, prefix, quota, .. } in written.key {
             check_name(name.get_ref(), "a key").or_else(|what| file.error(name.span(), what))?;
-            let Ok(key) =
-                blake3::Hash::from_hex(secret.get_ref()).map(|it| Key::new(it.into(), role))
-            else {
-                return file.error(secret.span(), "a secret has 64 hexadecimal digits");
-            };
+            let key = file.key(&secret, role)?;
             if entries.iter().any(|other| other.key.id == key.id) {
                 return file.error(secret.span(), "give each key a secret of its own");
             }
@@ -234,7 +232,7 @@ impl KeyFile {
                 Quota::new(role, prefix, quota).or_else(|what| file.error(name.span(), what))?;
             entries.push(KeyEntry {
                 name: name.into_inner(),
-                key: Key { is_encrypted: encrypted, ..key },
+                key,
                 from: time(from)?,
                 until: time(until)?,
                 quota,
@@ -246,8 +244,7 @@ impl KeyFile {
     #[cfg(feature = "operator")]
     fn to_toml(&self) -> String {
         let time = |name: &str, time: Option<SystemTime>| {
-            time.map(|time| format!("{name} = {}\n", humantime::format_rfc3339_seconds(time)))
-                .unwrap_or_default()
+            time.map(|time| format!("{name} = {}\n", shown_time(time))).unwrap_or_default()
         };
         let mut text = "# Secret keys of a cluster: see `synod auth --help`.\n".to_owned();
         text += &time("optional_until", self.optional_until);
@@ -256,9 +253,6 @@ impl KeyFile {
             text += &format!(
                 "\n[[key]]\nname = \"{name}\"\nrole = \"{role}\"\nsecret = \"{secret}\"\n"
             );
-            if key.is_encrypted {
-                text += "encrypted = true\n";
-            }
             text += &(time("from", *from) + &time("until", *until));
             if let Some(Quota { prefix, bytes }) = quota {
                 text += &format!("prefix = {}\n", super::sample::quoted(prefix));
@@ -292,7 +286,6 @@ impl KeyFile {
     /// Replaces the file at once, and keeps its owner and mode. Only its owner can read a new file.
     #[cfg(feature = "operator")]
     pub fn write(&self, path: &Path) -> io::Result<()> {
-        use crate::env::Environment;
         use std::io::Write;
         let (text, path) =
             (self.to_toml(), path.canonicalize().or_else(|_| std::path::absolute(path))?);
@@ -317,12 +310,14 @@ impl KeyFile {
 mod tests {
     use super::*;
 
+    const CLUSTER: ClusterId = ClusterId(7);
+
     fn at(seconds: u64) -> SystemTime {
         SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)
     }
 
     fn hears(receiver: &Keys, sender: &Keys) -> bool {
-        sender.own.map_or(!receiver.is_required, |key| receiver.valid.contains(&key))
+        sender.own.is_some_and(|key| receiver.valid.contains(&key))
     }
 
     #[test]
@@ -330,16 +325,18 @@ mod tests {
         let first =
             KeyFile { optional_until: Some(at(20)), ..KeyFile::draw(Some(at(10))).unwrap() };
         let mut rotated = KeyFile::draw(None).unwrap();
-        let before = rotated.at(at(0));
+        let before = rotated.at(at(0), CLUSTER);
         rotated.rotate(None, at(0), Duration::from_secs(10)).unwrap();
-        for (old, new) in [(Keys::default(), first), (before, rotated)] {
+        for (old, new) in [(Keys::default().with_open_key(CLUSTER), first), (before, rotated)] {
             assert_eq!(KeyFile::parse(new.to_toml().as_bytes()).as_ref(), Ok(&new));
             assert!(
-                hears(&old, &new.at(at(9)))
-                    && hears(&new.at(at(19)), &old)
-                    && !hears(&new.at(at(20)), &old)
+                hears(&old, &new.at(at(9), CLUSTER))
+                    && hears(&new.at(at(19), CLUSTER), &old)
+                    && !hears(&new.at(at(20), CLUSTER), &old)
             );
-            for (slow, fast) in (0..30).map(|time| (new.at(at(time)), new.at(at(time + 9)))) {
+            for (slow, fast) in
+                (0..30).map(|time| (new.at(at(time), CLUSTER), new.at(at(time + 9), CLUSTER)))
+            {
                 assert!(hears(&slow, &fast) && hears(&fast, &slow) && slow.expires.is_none());
             }
         }
@@ -358,7 +355,11 @@ mod tests {
                     for time in [now, now + 10, now + 20].map(at) {
                         let begun = |it: &&KeyEntry| it.name == own && it.from <= Some(time);
                         let newest = file.entries.iter().rfind(begun).map(|it| it.key);
-                        assert_eq!(file.at(time).own, newest, "{own} {operator} {rotated:?}");
+                        assert_eq!(
+                            file.at(time, CLUSTER).own,
+                            newest,
+                            "{own} {operator} {rotated:?}"
+                        );
                     }
                 }
             }
@@ -371,7 +372,7 @@ mod tests {
         let mut file =
             KeyFile { optional_until: Some(at(20)), ..KeyFile::draw(Some(at(10))).unwrap() };
         file.entries.push(KeyEntry::draw("zoe", Access::Member, None).unwrap());
-        let names = [9, 10, 20].map(|time| file.at(at(time)).own_name);
+        let names = [9, 10, 20].map(|time| file.at(at(time), CLUSTER).own_name);
         assert_eq!(names, [None, Some("member".to_owned()), Some("member".to_owned())]);
     }
 
@@ -382,7 +383,7 @@ mod tests {
             optional_until: None,
             entries: vec![KeyEntry { until: Some(at(9)), ..shop }],
         };
-        let words = |time| file.at(at(time)).refused_by(([127, 0, 0, 1], 1).into());
+        let words = |time| file.at(at(time), CLUSTER).refused_by(([127, 0, 0, 1], 1).into());
         assert!(words(8).contains("does not accept the key shop ("), "{}", words(8));
         assert!(words(9).contains("the key shop has expired"), "{}", words(9));
     }
@@ -408,32 +409,18 @@ mod tests {
     #[test]
     fn times_are_read_as_they_are_printed() {
         for time in (0..5_000_000_000).step_by(86_399).map(at) {
-            assert_eq!(
-                instant(&humantime::format_rfc3339(time).to_string().parse().unwrap()),
-                Some(time)
-            );
+            assert_eq!(instant(&shown_time(time).parse().unwrap()), Some(time));
         }
         assert_eq!(instant(&"1970-01-01T02:00:07+02:00".parse().unwrap()), Some(at(7)));
     }
 
     #[test]
-    fn nothing_becomes_readable_when_an_encrypted_key_is_rotated_or_expires() {
+    fn the_open_key_does_not_come_back_when_all_keys_have_expired() {
         let mut file = KeyFile::draw(None).unwrap();
         for entry in &mut file.entries {
-            entry.key.is_encrypted = false;
-        }
-        file.rotate(Some("member"), at(0), Duration::from_secs(1)).unwrap();
-        assert!(file.at(at(5)).own.unwrap().is_encrypted);
-        for entry in file.entries.iter_mut().filter(|entry| entry.key.is_encrypted) {
             entry.until = Some(at(9));
         }
-        let keys = file.at(at(9));
-        assert!(keys.must_encrypt() && keys.own.unwrap().access == Access::Writer);
-
-        file.entries.retain(|entry| entry.key.is_encrypted);
-        let keyring = Arc::new(crate::wire::keys::Keyring::default());
-        keyring.set(file.at(at(9)));
-        let member = crate::wire::authenticator::Authenticator::new(keyring, 1, true);
-        assert!(member.key_for(Some(([127, 0, 0, 1], 9).into()), false).is_err());
+        let keys = file.at(at(9), CLUSTER);
+        assert_eq!((keys.own, keys.valid), (None, Vec::new()));
     }
 }

@@ -1,9 +1,9 @@
 //! Finds the key file of a configuration, and reads it again and again on a background thread.
 //!
 //! Keys are never dropped in silence: a member that has been told of keys in any way does not start without them, and a
-//! client that lacks them says so.
+//! client that lacks them says so. Only where nothing tells of keys, the [open key](Key::open) takes their place, and only
+//! on loopback.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,10 +12,11 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use super::key_file::{KEY_FILE, KeyFile};
-use super::{ClusterConfig, MemberConfig};
-use crate::compat::{self, GivenCertificates, KeySource};
+use super::{Address, ClusterConfig, MemberConfig};
+use crate::advice::{Remedy, advice};
+use crate::membership::identity::ClusterId;
 use crate::wire::certificates::Certificates;
-use crate::wire::keys::{Access, Keyring};
+use crate::wire::keys::{Access, Key, Keyring, Keys};
 
 const EVERY: Duration = Duration::from_millis(250);
 
@@ -23,12 +24,39 @@ const EVERY: Duration = Duration::from_millis(250);
 const HAD_KEYS: &str = "had-keys";
 
 /// All clients of a process share one thread for each file.
-static OF_CLIENTS: Mutex<BTreeMap<KeySource, Weak<Keyring>>> = Mutex::new(BTreeMap::new());
+static OF_CLIENTS: Mutex<Vec<(KeySource, ClusterId, Weak<Keyring>)>> = Mutex::new(Vec::new());
 
 /// A link to nowhere counts, so that it is an error and not the absence of keys.
 fn is_there(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
+
+/// The places where the keys may be.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct KeySource {
+    /// From an option or a call. No other file will do.
+    pub given: Option<Arc<Path>>,
+    /// The folder of the configuration file, if it is known.
+    pub folder: Option<Arc<Path>>,
+    /// `key_file` of the configuration file.
+    pub named: Option<Arc<Path>>,
+    /// `key` of the configuration file. Any key file overrides it.
+    pub written: Option<Key>,
+    /// They take the place of any file.
+    pub certificates: Option<GivenCertificates>,
+}
+
+/// Is compared by its address.
+#[derive(Clone, Debug)]
+pub(crate) struct GivenCertificates(pub Arc<dyn Certificates>);
+
+impl PartialEq for GivenCertificates {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for GivenCertificates {}
 
 impl KeySource {
     /// The file to use. If there is none yet, the result is the place for it.
@@ -57,6 +85,15 @@ impl KeySource {
             .then(|| format!("the configuration has key_file = {named:?}, which is not found"))
     }
 
+    /// Returns the keys for as long as there is no key file.
+    fn without_file(&self, cluster: ClusterId) -> Keys {
+        match self.written {
+            _ if self.given.is_some() || self.named.is_some() => Keys::default(),
+            Some(key) => Keys::only(key),
+            None => Keys::default().with_open_key(cluster),
+        }
+    }
+
     fn certified_keys(&self) -> Option<Arc<Keyring>> {
         let GivenCertificates(certificates) = self.certificates.clone()?;
         Some(Arc::new(Keyring::certified(certificates)))
@@ -73,12 +110,8 @@ impl ClusterConfig {
     /// Makes members and clients use this key file, which must exist. They notice within a second when it changes.
     ///
     /// Without this call, they use `key_file` of the configuration file. Members prefer `cluster.keys` in their folder.
-    ///
-    /// Change addresses with [`set_address`](Self::set_address). If you replace all of them in another way, call this
-    /// again. Otherwise, a member takes the key file that this process has last set for the cluster, and a client has
-    /// no key, and logs a warning.
     pub fn set_key_file(&mut self, path: &Path) {
-        self.tell_of_keys(|source| source.given = Some(path.into()));
+        self.settings.keys.given = Some(path.into());
     }
 
     /// Makes members and clients prove themselves with these certificates, and read no key file. All members of the
@@ -87,44 +120,19 @@ impl ClusterConfig {
     /// The configuration's file does not have this setting. A member that has run with certificates does not start
     /// without them, unless it finds a key file.
     pub fn set_certificates(&mut self, certificates: Arc<dyn Certificates>) {
-        let given = GivenCertificates(certificates);
-        self.tell_of_keys(|source| source.certificates = Some(given.clone()));
-    }
-
-    pub(super) fn name_key_file(&mut self, path: &Path) {
-        self.tell_of_keys(|source| source.named = Some(path.into()));
-    }
-
-    fn tell_of_keys(&mut self, tell: impl Fn(&mut KeySource)) {
-        compat::remember(self.id, |it| tell(&mut it.keys));
-        let mut source = self.settings().keys.map(Arc::unwrap_or_clone).unwrap_or_default();
-        tell(&mut source);
-        self.carry_keys(&source);
-    }
-
-    fn carry_keys(&mut self, source: &KeySource) {
-        self.change_settings(|it| it.keys = Some(Arc::new(source.clone())));
-    }
-
-    /// Clients do not get remembered keys: a program may well have one with a key and one without.
-    pub(super) fn member_key_source(&self) -> KeySource {
-        self.settings().keys.map_or_else(
-            || compat::remembered(self.id, self.addresses()).keys,
-            Arc::unwrap_or_clone,
-        )
+        self.settings.keys.certificates = Some(GivenCertificates(certificates));
     }
 
     /// Looks for keys in the folder of the configuration file too, and returns the path of the key file. It need not exist
     /// yet.
     pub(crate) fn find_key_file(&mut self, folder: &Path) -> PathBuf {
-        let source = self.member_key_source().in_folder(folder);
-        self.carry_keys(&source);
-        source.path().unwrap_or_default()
+        self.settings.keys = self.settings.keys.clone().in_folder(folder);
+        self.settings.keys.path().unwrap_or_default()
     }
 
     /// Returns a warning if `key_file` names other keys than those beside the configuration file, which win.
     pub(crate) fn overruled_key_file(&self) -> Option<String> {
-        let source = self.member_key_source();
+        let source = self.settings.keys.clone();
         let mut usual = source.usual();
         let beside = usual.next()?;
         let named = usual.next()?;
@@ -137,34 +145,29 @@ impl ClusterConfig {
         ))
     }
 
-    pub(crate) fn client_keys(&self) -> io::Result<Arc<Keyring>> {
-        let Some(source) = &self.settings().keys.map(Arc::unwrap_or_clone) else {
-            if let Some(lost) = compat::remembered(self.id, self.addresses()).keys.path() {
-                tracing::warn!(
-                    event = "keys",
-                    "this client has no key, since all addresses of its configuration were replaced: call \
-                     set_key_file({lost:?}) after that"
-                );
-            }
-            return Ok(Arc::default());
-        };
+    #[doc(hidden)]
+    pub fn client_keys(&self) -> io::Result<Arc<Keyring>> {
+        let source = &self.settings.keys;
+        if source.path().is_none() && source.certificates.is_none() {
+            return Ok(Arc::new(Keyring::new(source.without_file(self.id))));
+        }
         let mut all = OF_CLIENTS.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, keyring| keyring.strong_count() > 0);
-        if let Some(keyring) = all.get(source).and_then(Weak::upgrade) {
+        all.retain(|(.., keyring)| keyring.strong_count() > 0);
+        let known = all.iter().find(|(of, cluster, _)| (of, *cluster) == (source, self.id));
+        if let Some(keyring) = known.and_then(|(.., keyring)| keyring.upgrade()) {
             return Ok(keyring);
         }
-        if let Some(keyring) = source.certified_keys() {
-            all.insert(source.clone(), Arc::downgrade(&keyring));
-            return Ok(keyring);
-        }
-        if let Some(missing) = source.missing() {
+        if let Some(missing) = source.missing().filter(|_| source.certificates.is_none()) {
             tracing::warn!(
                 event = "keys",
                 "this client has no key: {missing}. `synod auth export` at a member writes one"
             );
         }
-        let keyring = Watch::new(source.clone(), None).start()?;
-        all.insert(source.clone(), Arc::downgrade(&keyring));
+        let keyring = match source.certified_keys() {
+            Some(keyring) => keyring,
+            None => Watch::new(source.clone(), self.id, None).start()?,
+        };
+        all.push((source.clone(), self.id, Arc::downgrade(&keyring)));
         Ok(keyring)
     }
 
@@ -174,7 +177,7 @@ impl ClusterConfig {
         member: &MemberConfig,
     ) -> io::Result<Arc<Keyring>> {
         let (source, mark) =
-            (self.member_key_source().in_folder(base), base.join(&member.data).join(HAD_KEYS));
+            (self.settings.keys.clone().in_folder(base), base.join(&member.data).join(HAD_KEYS));
         if let Some(keyring) = source.certified_keys() {
             // Without its folder, the member fails later, and says why.
             let _ = File::create_new(&mark);
@@ -182,10 +185,24 @@ impl ClusterConfig {
         }
         let (name, path, missing) =
             (&member.name, source.path().unwrap_or_default(), source.missing());
-        let had_keys = mark.exists() && !is_there(&path);
+        let has_keys = is_there(&path) || source.written.is_some();
+        let had_keys = mark.exists() && !has_keys;
+        let is_local = member.addresses().chain(self.addresses()).all(Address::is_loopback)
+            && member.bind.is_none_or(|ip| ip.is_loopback());
         let (path, shown) = (path.display(), mark.display());
         let words = match (had_keys, missing) {
-            (false, None) => return Watch::new(source, Some(mark)).start(),
+            (false, None) if has_keys || is_local || source.given.is_some() => {
+                return Watch::new(source, self.id, Some(mark)).start();
+            }
+            (false, None) => format!(
+                "{name} has no keys, and other machines could reach it. {}",
+                advice(
+                    Remedy::MakeKeys,
+                    format_args!(
+                        "Run `synod auth init`, and copy {path} to all members before they start. Their data stays"
+                    )
+                )
+            ),
             (false, Some(missing)) => format!(
                 "{name} has no keys: {missing}. Copy {KEY_FILE} from another member to {path}. If the cluster runs \
                  without keys, delete the line key_file"
@@ -202,6 +219,7 @@ impl ClusterConfig {
 
 struct Watch {
     source: KeySource,
+    cluster: ClusterId,
     /// The path of the key file. It stays the same once keys have been read there.
     path: PathBuf,
     /// A member's [`HAD_KEYS`]; `None` for clients.
@@ -211,8 +229,8 @@ struct Watch {
 }
 
 impl Watch {
-    fn new(source: KeySource, mark: Option<PathBuf>) -> Self {
-        Watch { source, path: PathBuf::new(), mark, file: None }
+    fn new(source: KeySource, cluster: ClusterId, mark: Option<PathBuf>) -> Self {
+        Watch { source, cluster, path: PathBuf::new(), mark, file: None }
     }
 
     fn start(mut self) -> io::Result<Arc<Keyring>> {
@@ -236,7 +254,7 @@ impl Watch {
             told = problem;
             if self.update(&keyring) {
                 let keys = keyring.read();
-                let tags = if keys.is_required { "required" } else { "optional" };
+                let tags = if keys.is_open { "optional" } else { "required" };
                 let own = keys.own_in_words().unwrap_or_else(|| "no key".to_owned());
                 tracing::info!(
                     event = "keys",
@@ -277,8 +295,15 @@ impl Watch {
 
     /// Returns true if other keys count from now on.
     fn update(&self, keyring: &Keyring) -> bool {
-        let keys = self.file.as_ref().map(|file| file.at(SystemTime::now()));
-        keys.filter(|keys| *keys != *keyring.read()).map(|keys| keyring.set(keys)).is_some()
+        let keys = match &self.file {
+            Some(file) => file.at(SystemTime::now(), self.cluster),
+            None => self.source.without_file(self.cluster),
+        };
+        let has_changed = keys != *keyring.read();
+        if has_changed {
+            keyring.set(keys);
+        }
+        has_changed
     }
 }
 
@@ -292,37 +317,6 @@ mod tests {
         ClusterConfig::sample("c", 1, 7101).unwrap()
     }
 
-    fn moved(mut config: ClusterConfig) -> ClusterConfig {
-        config.members[0].leader = "127.0.0.1:1".parse().ok();
-        config.members[0].acceptor = "127.0.0.1:2".parse().ok();
-        config
-    }
-
-    fn needs_keys(config: &ClusterConfig, base: &Path) -> bool {
-        config.member_keys(base, &config.members[0]).unwrap().read().is_required
-    }
-
-    #[test]
-    fn a_member_keeps_its_keys_and_its_limit_when_all_addresses_are_replaced() {
-        let folder = Temporary::new("moved-keys");
-        let (path, text) = (folder.join("other.keys"), sample());
-        KeyFile::draw(None).unwrap().write(&path).unwrap();
-        let plain: ClusterConfig = text.parse().unwrap();
-        let mut given = plain.clone();
-        given.set_key_file(&path);
-        given.set_store_limit(7);
-        let named: ClusterConfig = with_key_file(&sample(), &path).parse().unwrap();
-        let others = sample().parse::<ClusterConfig>().unwrap().members;
-        let transplanted = ClusterConfig { members: others, ..given.clone() };
-        assert_eq!(moved(given.clone()).store_limit(), Some(7));
-        for config in [moved(given), moved(named), transplanted] {
-            assert!(needs_keys(&config, &folder));
-            assert!(needs_keys(&config.to_toml().parse().unwrap(), &folder));
-        }
-        assert!(!needs_keys(&plain, &folder) && plain.store_limit().is_none());
-        assert_eq!(moved(plain).client_keys().unwrap().read().own, None);
-    }
-
     #[test]
     fn a_new_address_keeps_the_settings() {
         use crate::membership::party::{ROLE_KINDS, RoleKind};
@@ -333,7 +327,7 @@ mod tests {
         assert!(ROLE_KINDS.iter().all(|kind| config.set_address("n1", *kind, address.clone())));
         assert!(!config.set_address("n4", RoleKind::Leader, address.clone()));
         assert_eq!(config.members[0].acceptor, Some(address));
-        assert_eq!(config.settings().keys.unwrap().given.as_deref(), Some(Path::new(key_file)));
+        assert_eq!(config.settings.keys.given.as_deref(), Some(Path::new(key_file)));
     }
 
     #[test]

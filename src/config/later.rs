@@ -6,9 +6,8 @@ use std::sync::Arc;
 
 use synod_paxos::LeaderId;
 
-use super::{Address, ClusterConfig, ConfigError, MAX_MEMBERS, MemberConfig};
+use super::{Address, ClusterConfig, ConfigError, Founders, MAX_MEMBERS, MemberConfig, Settings};
 use crate::advice::{Remedy, advice};
-use crate::compat::{Founders, Settings};
 use crate::membership::identity::Founder;
 use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
 use crate::membership::{MemberRole, Membership};
@@ -31,11 +30,9 @@ impl MemberConfig {
             leader,
             acceptor,
             bind,
+            places: [None; 2],
+            is_given: false,
         }
-    }
-
-    pub(super) fn addresses_mut(&mut self) -> impl Iterator<Item = &mut Address> {
-        [&mut self.leader, &mut self.acceptor].into_iter().flatten()
     }
 }
 
@@ -44,14 +41,13 @@ impl ClusterConfig {
     /// the result. It becomes a member only through a [`Change`](crate::Change).
     pub fn with_member(&self, mut member: MemberConfig) -> Result<Self, ConfigError> {
         let listed = self.listed();
-        for (kind, address) in
-            ROLE_KINDS.into_iter().zip([&mut member.leader, &mut member.acceptor])
-        {
+        member.places = ROLE_KINDS.map(|kind| {
             let own =
                 listed.active().find(|it| it.member == member.name && RoleKind::of(it) == kind);
-            let party = own.map_or(kind.free_place(&listed), |role| role.party);
-            *address = address.take().map(|it| it.with_place(Some(party.place())).given());
-        }
+            kind.address(&member)
+                .map(|_| own.map_or(kind.free_place(&listed), |role| role.party).place())
+        });
+        member.is_given = true;
         // An earlier member may have had the same addresses.
         let mut members = self.placed(&listed);
         members.retain(|it| {
@@ -70,11 +66,11 @@ impl ClusterConfig {
 
     /// The epoch whose members this configuration lists.
     pub fn epoch(&self) -> u32 {
-        self.settings().epoch
+        self.settings.epoch
     }
 
     pub(crate) fn founders(&self) -> Arc<Founders> {
-        self.settings().founders.unwrap_or_else(|| {
+        self.settings.founders.clone().unwrap_or_else(|| {
             let roles = |member: &MemberConfig| Founder {
                 name: member.name.clone(),
                 leader: member.leader.is_some(),
@@ -115,7 +111,8 @@ impl ClusterConfig {
     /// The address of a role. This configuration decides, unless a later epoch has set another address.
     pub(crate) fn address(&self, role: &MemberRole) -> Option<Address> {
         let own = self.written(role);
-        let own = own.filter(|address| address.overrules(role.moved));
+        let is_given = self.members.iter().any(|it| it.name == role.member && it.is_given);
+        let own = own.filter(|_| is_given || self.epoch() >= role.moved);
         own.cloned().or_else(|| role.address.parse().ok())
     }
 
@@ -181,17 +178,18 @@ impl ClusterConfig {
 
     fn placed(&self, membership: &Membership) -> Vec<MemberConfig> {
         let member = |name: &str| {
-            let [leader, acceptor] = ROLE_KINDS.map(|kind| {
-                let role =
-                    membership.active().find(|it| it.member == name && RoleKind::of(it) == kind)?;
-                Some(self.address(role)?.with_place(Some(role.party.place())))
+            let roles = ROLE_KINDS.map(|kind| {
+                membership.active().find(|it| it.member == name && RoleKind::of(it) == kind)
             });
-            let new = MemberConfig::new(name, leader, acceptor);
+            let [leader, acceptor] = roles.map(|role| self.address(role?));
+            let places = roles.map(|role| Some(role?.party.place()));
+            let new = MemberConfig { places, ..MemberConfig::new(name, leader, acceptor) };
             let Some(known) = self.members.iter().find(|it| it.name == name) else { return new };
             let stays = known.addresses().eq(new.addresses())
                 || known.bind.is_some_and(|ip| ip.is_unspecified());
             MemberConfig {
                 data: known.data.clone(),
+                is_given: known.is_given,
                 bind: if stays { known.bind } else { new.bind },
                 ..new
             }
@@ -200,11 +198,8 @@ impl ClusterConfig {
     }
 
     fn with_members(&self, members: Vec<MemberConfig>, epoch: u32) -> Self {
-        let (founders, store) = (Some(self.founders()), self.store_limit());
-        let settings = Settings { founders, store, epoch, ..self.settings() };
-        let mut config = ClusterConfig { members, ..self.clone() };
-        config.change_settings(|it| it.clone_from(&settings));
-        config
+        let settings = Settings { founders: Some(self.founders()), epoch, ..self.settings.clone() };
+        ClusterConfig { members, settings, ..self.clone() }
     }
 }
 

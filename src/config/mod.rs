@@ -4,7 +4,7 @@ mod check;
 pub mod key_file;
 pub mod key_watch;
 pub mod later;
-mod numeric_host;
+pub mod own_port;
 pub mod resolver;
 pub mod sample;
 
@@ -26,17 +26,15 @@ use synod_paxos::{Limits, MAX_ACCEPTORS, Quorums, Timing};
 use thiserror::Error;
 use toml::Spanned;
 
-use self::numeric_host::ipv4;
-pub use self::numeric_host::unclear_number;
+use self::key_watch::KeySource;
 use crate::advice::listen_everywhere;
-pub use crate::compat::Address;
-use crate::compat::{self, Founders, Settings};
 use crate::membership::identity::{
     ClusterId, ClusterIdError, ClusterIdentity, Founder, StateDigest,
 };
 use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
-use crate::net::udp::{PATH, loopback_path, reaches};
-use crate::wire::fragments::LEAST_PATH;
+use crate::net::quic::USUAL_PACKET;
+use crate::net::udp::{loopback_path, reaches};
+use crate::wire::keys::Access;
 
 /// The configuration of a cluster, as read from its file and checked.
 ///
@@ -77,6 +75,36 @@ pub struct ClusterConfig {
     /// The digest of the state with which the cluster begins; `None` if the cluster begins empty. The initial state is
     /// in the file `begins.snapshot` beside the configuration file.
     pub begins: Option<StateDigest>,
+    pub(crate) settings: Settings,
+}
+
+/// The settings of a cluster that programs reach only through methods.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Settings {
+    pub store: Option<u64>,
+    pub keys: KeySource,
+    /// The epoch whose members the configuration lists.
+    pub epoch: u32,
+    /// `None` if the configuration lists the founders themselves.
+    pub founders: Option<Arc<Founders>>,
+    /// The name of the program, for its backups, if it has synod's command line.
+    pub program: Option<Arc<String>>,
+    /// Clients with this configuration use the socket of this member, which runs in their process.
+    pub own_port: Option<own_port::OwnPort>,
+}
+
+/// The members and the quorums of epoch 0.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Founders {
+    pub members: Vec<Founder>,
+    pub quorums: Quorums,
+}
+
+/// A host and a port, such as `node1.example.org:7101`, `127.0.0.1:7101` or `[::1]:7101`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Address {
+    host: String,
+    port: u16,
 }
 
 /// The name of the file that contains the initial state of a cluster.
@@ -91,15 +119,24 @@ pub struct MemberConfig {
     pub data: PathBuf,
     /// The address of the member's leader, if it has one.
     pub leader: Option<Address>,
-    /// The address of the member's acceptor, if it has one. It may be that of the leader, if all members and their tools
-    /// run 0.1.4. The leader then gets its messages a little later, and none once the acceptor has failed.
+    /// The address of the member's acceptor, if it has one. It may be that of the leader.
+    /// The leader then gets its messages a little later, and none once the acceptor has failed.
     pub acceptor: Option<Address>,
     /// The IP address on which the member listens; `None` to listen on the addresses of its roles. With or without this
     /// setting, the member listens on the ports of its roles.
     pub bind: Option<IpAddr>,
+    /// The indexes of the leader and the acceptor; `None` for the position in the configuration.
+    pub(crate) places: [Option<u16>; 2],
+    /// True if the member was told to run at its addresses, whatever any epoch says.
+    pub(crate) is_given: bool,
 }
 
 impl MemberConfig {
+    pub(crate) fn place(&self, kind: RoleKind) -> Option<u16> {
+        let [leader, acceptor] = self.places;
+        if kind == RoleKind::Leader { leader } else { acceptor }
+    }
+
     /// The addresses of the member's roles.
     pub fn addresses(&self) -> impl Iterator<Item = &Address> {
         [&self.leader, &self.acceptor].into_iter().flatten()
@@ -134,52 +171,48 @@ impl ClusterConfig {
     /// The [size of the state machine](crate::StateMachine::footprint) at which a primary refuses commands that may
     /// make it larger, in bytes. Without this setting, each member derives a limit from the memory that it may use.
     pub fn store_limit(&self) -> Option<u64> {
-        self.settings().store.or_else(|| compat::remembered(self.id, self.addresses()).store)
+        self.settings.store
     }
 
     /// Sets the [limit of the store](ClusterConfig::store_limit).
     pub fn set_store_limit(&mut self, bytes: u64) {
-        compat::remember(self.id, |it| it.store = Some(bytes));
-        self.change_settings(|it| it.store = Some(bytes));
+        self.settings.store = Some(bytes);
     }
 
     /// Gives a role of a member another address. Returns false if there is no such role.
     ///
-    /// Unlike a new value in [`members`](Self::members), this keeps the key file, the limit of the store, the epoch and
-    /// the founders. This configuration then takes the address, whatever the cluster has decided. To move a member
-    /// for all others too, make a [`Change`](crate::Change).
+    /// This configuration then takes the member's addresses, whatever the cluster has decided. To move a member for all
+    /// others too, make a [`Change`](crate::Change).
     pub fn set_address(&mut self, member: &str, kind: RoleKind, address: Address) -> bool {
-        let member = self.members.iter_mut().find(|it| it.name == member);
-        let role = member.and_then(|it| match kind {
-            RoleKind::Leader => it.leader.as_mut(),
-            RoleKind::Acceptor => it.acceptor.as_mut(),
-        });
-        role.map(|old| old.move_to(address)).is_some()
+        let Some(member) = self.members.iter_mut().find(|it| it.name == member) else {
+            return false;
+        };
+        let role = if kind == RoleKind::Leader { &mut member.leader } else { &mut member.acceptor };
+        let Some(old) = role else { return false };
+        *old = address;
+        member.is_given = true;
+        true
     }
 
     fn addresses(&self) -> impl Iterator<Item = &Address> {
         self.members.iter().flat_map(MemberConfig::addresses)
     }
 
-    pub(crate) fn settings(&self) -> Settings {
-        Settings::of(self.addresses())
+    /// Returns the limit for the size of a datagram, in bytes. QUIC begins with 1,200 whatever the limit is, and finds
+    /// out how much more each path carries.
+    #[doc(hidden)]
+    pub fn max_packet(&self) -> usize {
+        self.known_path().unwrap_or(USUAL_PACKET)
     }
 
-    /// Changes the settings of this value and its later copies only.
-    pub(crate) fn change_settings(&mut self, change: impl Fn(&mut Settings)) {
-        Settings::change(self.members.iter_mut().flat_map(MemberConfig::addresses_mut), change);
-    }
-
-    /// The maximum size of a datagram to or from a member, in bytes. Larger messages are sent in parts.
-    #[doc(alias = "maximum datagram size")]
-    pub fn path(&self) -> usize {
-        match self.datagram {
-            Some(bytes) => bytes,
-            None if self.addresses().all(Address::is_loopback) => loopback_path(),
-            None => PATH,
-        }
+    /// Returns the size of a datagram, if the file names one or all members are on this machine.
+    pub(crate) fn known_path(&self) -> Option<usize> {
+        self.datagram.or_else(|| self.addresses().all(Address::is_loopback).then(loopback_path))
     }
 }
+
+/// The least `datagram` that a file may have. Files of 0.1.4 may have less than QUIC needs.
+const MIN_DATAGRAM: usize = 512;
 
 /// The maximum size of a configuration file: 1 MiB.
 pub const MAX_FILE: usize = 1 << 20;
@@ -208,6 +241,7 @@ struct Written {
     #[serde(default)]
     machine: Machine,
     begins: Option<Spanned<String>>,
+    key: Option<Spanned<String>>,
     key_file: Option<PathBuf>,
     #[serde(default)]
     epoch: u32,
@@ -320,27 +354,16 @@ fn check_size(bytes: usize) -> Result<(), ConfigError> {
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, ConfigError> {
     check_size(bytes.len())?;
-    let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let letters = char::decode_utf16(rest.as_chunks().0.iter().map(|pair| unit(*pair)));
-        Ok(letters.map(|letter| letter.unwrap_or(char::REPLACEMENT_CHARACTER)).collect())
-    };
-    let (text, wrong) = match bytes {
-        [0xff, 0xfe, rest @ ..] => return wide(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => return wide(rest, u16::from_be_bytes),
-        _ => match bytes.utf8_chunks().next() {
-            None => ("", None),
-            Some(chunk) => (chunk.valid(), chunk.invalid().first().copied()),
-        },
-    };
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
     // UTF-16 without a byte-order mark has a zero in each Latin letter.
-    let (at, wrong) = match (text.find('\0'), wrong) {
-        (Some(at), _) => (at, 0),
-        (None, Some(wrong)) => (text.len(), wrong),
-        (None, None) => return Ok(text.into()),
-    };
-    let what =
-        format!("the byte {wrong:02x} is not UTF-8 here: save the file in the encoding UTF-8");
-    File(text).error(at..at, what)
+    match text
+        .find(|letter| letter == '\0' || (is_malformed && letter == char::REPLACEMENT_CHARACTER))
+    {
+        Some(at) => {
+            File(&text).error(at..at, "this is not UTF-8: save the file in the encoding UTF-8")
+        }
+        None => Ok(text),
+    }
 }
 
 impl FromStr for ClusterConfig {
@@ -361,7 +384,7 @@ impl FromStr for ClusterConfig {
         let limits = file.limits(&written.limits)?;
         let datagram = written.network.datagram.as_ref();
         let datagram =
-            datagram.map(|bytes| file.within(bytes, LEAST_PATH..=MAX_DATAGRAM)).transpose()?;
+            datagram.map(|bytes| file.within(bytes, MIN_DATAGRAM..=MAX_DATAGRAM)).transpose()?;
         let begins = written.begins.as_ref().map(|begins| file.begins(begins)).transpose()?;
         let machine = written.machine;
         let mut config = ClusterConfig {
@@ -374,13 +397,14 @@ impl FromStr for ClusterConfig {
             limits,
             datagram,
             begins,
+            settings: Settings::default(),
         };
         if let Some(store) = &written.limits.store {
             config.set_store_limit(file.within(store, 1..=u64::MAX)?);
         }
-        written.key_file.iter().for_each(|path| config.name_key_file(path));
-        let addresses = config.members.iter_mut().flat_map(MemberConfig::addresses_mut);
-        addresses.for_each(|address| address.was_read_from(id));
+        config.settings.keys.written =
+            written.key.map(|secret| file.key(&secret, Access::Member)).transpose()?;
+        config.settings.keys.named = written.key_file.map(Arc::from);
         file.founders(&mut config, written.founders.as_ref(), written.epoch)?;
         Ok(config)
     }
@@ -414,7 +438,7 @@ impl File<'_> {
     ) -> Result<(), ConfigError> {
         let advice = "take the file that `synod member list --file` prints";
         let Some(written) = written else {
-            let is_later = epoch > 0 || config.addresses().any(|it| it.place().is_some());
+            let is_later = epoch > 0 || config.members.iter().any(|it| it.places != [None; 2]);
             return if is_later {
                 self.error(0..0, format!("[founders] is missing: {advice}"))
             } else {
@@ -436,8 +460,8 @@ impl File<'_> {
         let quorums = quorums.as_ref().map_or(Quorums::Majority, |&Sizes { phase1, phase2 }| {
             Quorums::Sizes { phase1, phase2 }
         });
-        let founders = Arc::new(Founders { members, quorums });
-        config.change_settings(|it| (it.founders, it.epoch) = (Some(Arc::clone(&founders)), epoch));
+        config.settings.founders = Some(Arc::new(Founders { members, quorums }));
+        config.settings.epoch = epoch;
         Ok(())
     }
 
@@ -554,17 +578,16 @@ impl File<'_> {
             self.once(&mut names, name_.clone(), name.span(), "a name")?;
             self.once(&mut folders, data.get_ref().clone(), data.span(), "a data directory")?;
             let mut own = None;
-            let mut address = |at: &Option<Spanned<String>>, place: &Option<u8>| {
+            let mut address = |at: &Option<Spanned<String>>| {
                 let Some(at) = at else { return Ok(None) };
-                let address = self.address(at)?.with_place(place.map(u16::from));
+                let address = self.address(at)?;
                 // The two roles of a member may share a port.
                 if own.replace(address.clone()).as_ref() != Some(&address) {
                     self.once(&mut addresses, address.clone(), at.span(), "an address")?;
                 }
                 Ok(Some(address))
             };
-            let (leader, acceptor) =
-                (address(leader, leader_place)?, address(acceptor, acceptor_place)?);
+            let (leader, acceptor) = (address(leader)?, address(acceptor)?);
             if leader.is_none() && acceptor.is_none() {
                 let what = format!(
                     "member '{name_}' has no role: say where it is a leader or an acceptor, as in \
@@ -578,6 +601,8 @@ impl File<'_> {
                 leader,
                 acceptor,
                 bind: bind.as_ref().map(|bind| self.bind(bind)).transpose()?,
+                places: [leader_place, acceptor_place].map(|it| it.map(u16::from)),
+                is_given: false,
             });
         }
         for (member, written) in members.iter().zip(written) {
@@ -639,14 +664,10 @@ impl File<'_> {
                 None => Ok(address),
             },
             Err(()) => {
-                let host = text.rsplit_once(':').map(|(host, _)| host);
-                let what = host.and_then(unclear_number).unwrap_or_else(|| {
-                    format!(
-                        "'{}' is no address: say host:port, as in 127.0.0.1:7101, [::1]:7101 or \
-                         node1.example.org:7101",
-                        text.escape_default()
-                    )
-                });
+                let what = format!(
+                    "'{}' is no address: say host:port, as in 127.0.0.1:7101, [::1]:7101 or node1.example.org:7101",
+                    text.escape_default()
+                );
                 self.error(written.span(), what)
             }
         }
@@ -728,17 +749,20 @@ impl FromStr for Address {
         let bracketed = host.strip_circumfix('[', ']');
         let is_address = bracketed.is_some_and(|host| host.parse::<Ipv6Addr>().is_ok());
         let in_name = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
-        let is_name =
-            !host.is_empty() && host.chars().all(in_name) && unclear_number(host).is_none();
-        // Others get the address as text, so it has the form that all of them read.
-        let host = ipv4(host).map_or_else(|| host.to_owned(), |ip| ip.to_string());
-        (is_address || is_name).then_some(Address::new(host, port)).ok_or(())
+        let is_name = !host.is_empty() && host.chars().all(in_name);
+        (is_address || is_name).then(|| Address { host: host.to_owned(), port }).ok_or(())
     }
 }
 
 /// Explains why other machines cannot reach this address. Returns `None` if other machines may be able to reach the
 /// address.
 fn unreachable(address: &Address) -> Option<String> {
+    let is_numbers = address.host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    if is_numbers && address.host.split('.').any(|part| part.len() > 1 && part.starts_with('0')) {
+        return Some(format!(
+            "{address} has leading zeros, which many systems read as octal: leave them out"
+        ));
+    }
     let ip = address.ip()?;
     let is_broadcast = ip == IpAddr::V4(Ipv4Addr::BROADCAST);
     if ip.is_unspecified() {
@@ -806,9 +830,10 @@ impl ClusterConfig {
     /// All roles of all members with their addresses, leaders first.
     pub fn parties(&self) -> impl Iterator<Item = (Party, &Address)> {
         ROLE_KINDS.into_iter().flat_map(|kind| {
-            let there = self.members.iter().filter_map(move |member| kind.address(member));
-            there.enumerate().map(move |(place, address)| {
-                (kind.party(address.place().map_or(place, usize::from)), address)
+            let there =
+                self.members.iter().filter_map(move |it| Some((it.place(kind), kind.address(it)?)));
+            there.enumerate().map(move |(index, (place, address))| {
+                (kind.party(place.map_or(index, usize::from)), address)
             })
         })
     }

@@ -1,299 +1,246 @@
-//! Resolves the host names of members repeatedly, on background threads, so that other threads never wait for a slow
-//! name server or for a name without an address. If a name has several addresses, the resolver asks the members at this
-//! host for an answer, and uses an address from which they answer.
+//! Resolves the host names of members again and again, on background threads, so that other threads never wait for a slow
+//! name server or for a name without an address.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use synod_paxos::limits::MAX_DATAGRAM;
 
 use super::{Address, ClusterConfig};
 use crate::advice::listen_everywhere;
 use crate::membership::party::Party;
-use crate::net::pump::Received;
-use crate::net::udp::{PATH, Udp, reaches};
-use crate::status::StatusRequest;
-use crate::wire::encode_one;
-use crate::wire::keys::Keyring;
-use crate::wire::me::Me;
+use crate::net::udp::{Addresses, Udp, reaches};
 
-/// The time between two lookups of a name without an address.
-const SOON: Duration = Duration::from_secs(1);
-/// After this many periods of [`SOON`], a name with a known address is looked up again, since the address may change.
-const LATER: u32 = 10;
+/// The least time between two lookups of a name. It counts while the name has no address, or a role there is silent.
+const SOON: Duration = Duration::from_millis(500);
+/// The time after which any name is looked up again.
+const LATER: Duration = Duration::from_secs(10);
 /// The maximum time to wait for the first lookups. Most names are resolved within this time.
 const FIRST: Duration = Duration::from_millis(50);
-/// How long the resolver waits at one address of a host before it tries the next: one timeout for each of the two
-/// rounds.
-const ROUNDS: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(250)];
+
+/// So many addresses of one name are dialled.
+const MAX_ADDRESSES: usize = 8;
 
 /// Finds the addresses of a host. Tests replace [`Address::look_up`], so that they need no name server.
 type LookUp = fn(&Address) -> io::Result<Vec<SocketAddr>>;
 
+/// Keeps a book of addresses up to date, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Resolver {
+    book: Arc<Addresses>,
+    /// The address of the socket that sends to them.
+    own_ip: IpAddr,
+    /// The addresses of the member in this process, each with the local one that stands for it. Its name may mean
+    /// something else here than on other machines, as Debian's `127.0.1.1` does.
+    own_addresses: Vec<(Address, SocketAddr)>,
+    look_up: LookUp,
+}
+
 /// A host name, with the roles of members at this host.
 struct Name {
     host: Address,
-    look_up: LookUp,
-    /// The sender of the requests that test the addresses.
-    me: Me,
-    keys: Arc<Keyring>,
-    parties: Vec<(Party, u16)>,
-    /// The generation of the socket's addresses to which these parties belong.
+    roles: Vec<(Party, u16)>,
+    book: Arc<Addresses>,
+    /// The generation of the book to which these roles belong.
     generation: u64,
-    /// The last known address of the host.
-    found: Option<IpAddr>,
-    failed: bool,
-    /// True if the host has several addresses, and the members have not answered at any of them.
-    silent: bool,
-}
-
-/// Keeps the addresses of all members up to date for a socket, for as long as the socket exists. The call returns once
-/// each name has been looked up, or after the time [`FIRST`].
-pub(crate) fn keep_placed(socket: &Arc<Udp>, config: &ClusterConfig) {
-    keep_placed_by(socket, config, Address::look_up);
-}
-
-fn keep_placed_by(socket: &Arc<Udp>, config: &ClusterConfig, look_up: LookUp) {
-    let me = Me::new(Party::Client, Arc::new(config.identity()));
-    let book: Vec<_> = config.parties().map(|(party, address)| (party, address.clone())).collect();
-    let (looked_up, deadline) = (place_by(socket, &me, &book, look_up), Instant::now() + FIRST);
-    while looked_up.recv_deadline(deadline).is_ok() {}
-}
-
-/// Replaces the addresses that a socket knows, without waiting. A role keeps its address until its host is looked up.
-pub(crate) fn place(socket: &Arc<Udp>, me: &Me, book: &[(Party, Address)]) {
-    place_by(socket, me, book, Address::look_up);
-}
-
-/// The returned channel closes once each name has been looked up.
-fn place_by(
-    socket: &Arc<Udp>,
-    me: &Me,
-    book: &[(Party, Address)],
+    own_ip: IpAddr,
     look_up: LookUp,
-) -> Receiver<()> {
-    let generation = socket.addresses().renew(|party| book.iter().any(|(it, _)| *it == party));
-    let mut names: BTreeMap<&str, Name> = BTreeMap::new();
-    for &(party, ref address) in book {
-        match address.ip() {
-            Some(ip) => socket.addresses().place(party, SocketAddr::new(ip, address.port())),
-            None => {
-                let new = || Name {
-                    generation,
-                    keys: Arc::clone(socket.keyring()),
-                    ..Name::new(address, look_up, me.clone())
-                };
-                let name = names.entry(address.host()).or_insert_with(new);
-                name.parties.push((party, address.port()));
+    /// The last known addresses of the host.
+    found: Vec<IpAddr>,
+    has_failed: bool,
+}
+
+impl Resolver {
+    pub fn new(
+        book: Arc<Addresses>,
+        own_ip: IpAddr,
+        own_addresses: Vec<(Address, SocketAddr)>,
+    ) -> Self {
+        Resolver { book, own_ip, own_addresses, look_up: Address::look_up }
+    }
+
+    /// Returns the resolver for the book of a socket.
+    pub fn of(socket: &Udp, own_addresses: Vec<(Address, SocketAddr)>) -> Self {
+        Resolver::new(Arc::clone(socket.addresses()), socket.address().ip(), own_addresses)
+    }
+
+    pub fn book(&self) -> &Addresses {
+        &self.book
+    }
+
+    /// Places the members of a configuration. Returns once each name has been looked up, or after the time [`FIRST`].
+    pub fn place_members(&self, config: &ClusterConfig) {
+        let roles: Vec<_> =
+            config.parties().map(|(party, address)| (party, address.clone())).collect();
+        let looked_up = self.place(&roles);
+        let deadline = Instant::now() + FIRST;
+        while looked_up.recv_deadline(deadline).is_ok() {}
+    }
+
+    /// Replaces the addresses in the book, without waiting. A role keeps its address until its host is looked up. The
+    /// returned channel closes once each name has been.
+    pub fn place(&self, roles: &[(Party, Address)]) -> Receiver<()> {
+        let generation = self.book.renew(|party| roles.iter().any(|(role, _)| *role == party));
+        let mut names: BTreeMap<&str, Name> = BTreeMap::new();
+        for (role, address) in roles {
+            if let Some((_, local)) = self.own_addresses.iter().find(|(own, _)| own == address) {
+                self.book.place(*role, *local);
+            } else if let Some(ip) = address.ip() {
+                self.book.place(*role, SocketAddr::new(ip, address.port()));
+            } else {
+                let name =
+                    names.entry(address.host()).or_insert_with(|| self.name(address, generation));
+                name.roles.push((*role, address.port()));
             }
         }
+        let (done, looked_up) = bounded(0);
+        for name in names.into_values() {
+            let done = done.clone();
+            let thread = thread::Builder::new().name("synod-names".to_owned());
+            if let Err(error) = thread.spawn(move || name.keep_looking(done)) {
+                tracing::error!(%error, "cannot start a thread that looks up names");
+            }
+        }
+        looked_up
     }
-    let (done, looked_up) = bounded(names.len());
-    for name in names.into_values() {
-        let (socket, done) = (Arc::downgrade(socket), done.clone());
-        let body = move || name.keep_looking(&socket, done);
-        if let Err(error) = thread::Builder::new().name("synod-names".to_owned()).spawn(body) {
-            tracing::error!(%error, "cannot start a thread that looks up names");
+
+    fn name(&self, host: &Address, generation: u64) -> Name {
+        Name {
+            host: host.clone(),
+            roles: Vec::new(),
+            book: Arc::clone(&self.book),
+            generation,
+            own_ip: self.own_ip,
+            look_up: self.look_up,
+            found: Vec::new(),
+            has_failed: false,
         }
     }
-    looked_up
+}
+
+impl Drop for Resolver {
+    fn drop(&mut self) {
+        // This ends the threads.
+        self.book.renew(|_| true);
+    }
 }
 
 impl Name {
-    fn new(host: &Address, look_up: LookUp, me: Me) -> Self {
-        let (host, parties) = (host.clone(), Vec::new());
-        Name {
-            host,
-            look_up,
-            me,
-            parties,
-            generation: 0,
-            keys: Arc::default(),
-            found: None,
-            failed: false,
-            silent: false,
-        }
-    }
-
-    /// Looks the name up repeatedly until the socket is dropped. A lookup may take long, but a lookup in progress does
-    /// not keep the socket open.
-    fn keep_looking(mut self, socket: &Weak<Udp>, first: Sender<()>) {
-        let mut first = Some(first);
-        while let Some(own) = socket.upgrade().map(|socket| socket.address().ip()) {
-            let found = (self.look_up)(&self.host).map(|found| {
-                let found = self.in_order(own, &found);
-                // A socket without an address can use the first one while the resolver waits for answers.
-                if let (Some(likely), None, Some(socket)) =
-                    (found.first(), self.found, socket.upgrade())
-                    && !self.is_placed(&socket)
-                {
-                    self.place(*likely, &socket);
-                }
-                self.choose(&found)
-            });
-            let Some(socket_) = socket.upgrade() else { return };
-            self.note(found, &socket_);
-            drop((socket_, first.take()));
-            let rest = if self.failed || self.silent { 1 } else { LATER };
-            for _ in 0..rest {
-                thread::sleep(SOON);
-                if !socket.upgrade().is_some_and(|it| it.addresses().place_in(self.generation, []))
-                {
-                    return;
-                }
-            }
-        }
-    }
-
-    /// Returns the resolved addresses that are reachable from `own`, in the order in which the resolver tries them. The
-    /// last known address comes first, because name servers may change the order of the addresses.
-    fn in_order(&self, own: IpAddr, found: &[SocketAddr]) -> Vec<IpAddr> {
-        let reached = found.iter().map(SocketAddr::ip).filter(|ip| reaches(own, *ip));
-        let mut reached: Vec<IpAddr> = reached.collect();
-        reached.sort_by_key(|ip| Some(*ip) != self.found);
-        reached
-    }
-
-    /// Chooses the address from which the members answer. If no member answers, chooses the first address.
-    fn choose(&mut self, found: &[IpAddr]) -> Option<IpAddr> {
-        let answers = match found {
-            [] | [_] => None,
-            several => self.first_answer(several).unwrap_or_else(|error| {
-                tracing::debug!(%error, "cannot ask for an answer");
-                None
-            }),
-        };
-        self.silent = found.len() > 1 && answers.is_none();
-        answers.or(found.first().copied())
-    }
-
-    /// Asks the members at this host for their status, at one address after another. Returns the address from which the
-    /// first answer comes; `None` if no answer comes in time.
-    fn first_answer(&self, addresses: &[IpAddr]) -> io::Result<Option<IpAddr>> {
-        let (socket, mut buffer) = (
-            Udp::bind_anywhere(PATH, false)?.with_keys(&self.keys, None),
-            vec![0; MAX_DATAGRAM + 1],
-        );
-        for (patience, ip) in
-            ROUNDS.iter().flat_map(|patience| addresses.iter().map(move |ip| (*patience, ip)))
+    /// Looks the name up until the book is renewed. Drops `first` after the first lookup.
+    fn keep_looking(mut self, first: Sender<()>) {
+        self.look_up();
+        drop(first);
+        let roles: Vec<Party> = self.roles.iter().map(|(role, _)| *role).collect();
+        while self.book.wait_for_silence(self.generation, &[], SOON)
+            && (self.has_failed
+                || self.book.wait_for_silence(self.generation, &roles, LATER - SOON))
         {
-            for (party, port) in &self.parties {
-                let request = encode_one(self.me.header(*party, 0), &StatusRequest::Status);
-                let to = socket.addresses().id(SocketAddr::new(*ip, *port));
-                // If the system does not reach this address, the next one may do.
-                let _ = socket.send(to, &request.map_err(io::Error::other)?);
-            }
-            let until = Instant::now() + patience;
-            while Instant::now() < until {
-                // With an encrypted key, it is QUIC that repeats what is lost.
-                let wakes_at = socket.run_timers().map_or(until, |due| due.min(until));
-                if let Received::Datagrams { from, .. } =
-                    socket.receive_by(&mut buffer, wakes_at)?
-                    && let from = from.ip().to_canonical()
-                    && addresses.contains(&from)
-                {
-                    return Ok(Some(from));
-                }
-            }
+            self.look_up();
         }
-        Ok(None)
     }
 
-    fn is_placed(&self, socket: &Udp) -> bool {
-        self.parties
-            .iter()
-            .all(|(party, _)| party.id().and_then(|id| socket.addresses().address(id)).is_some())
-    }
-
-    fn place(&self, ip: IpAddr, socket: &Udp) {
-        let placed = self.parties.iter().map(|(party, port)| (*party, SocketAddr::new(ip, *port)));
-        socket.addresses().place_in(self.generation, placed);
-    }
-
-    /// Stores the address of the host, and logs each change once. Members log these changes, but clients do not.
-    fn note(&mut self, found: io::Result<Option<IpAddr>>, socket: &Udp) {
-        let (host, own) = (self.host.host(), socket.address().ip());
-        match &found {
-            Err(error) if !self.failed => {
-                tracing::info!("{host} has no address: {error}; it is looked up every second");
-            }
-            Ok(None) if !self.failed => {
-                tracing::info!(
+    /// Places the roles at the addresses of the host, or leaves them where they are if it has none. Logs each change once.
+    fn look_up(&mut self) {
+        let host = self.host.host();
+        let found = match (self.look_up)(&self.host).map(|found| self.reachable(&found)) {
+            Ok(found) if !found.is_empty() => found,
+            _ if self.has_failed => return,
+            Ok(_) => {
+                self.has_failed = true;
+                let own = self.own_ip;
+                return tracing::info!(
                     "{host} has no address that a socket at {own} reaches: {}",
                     listen_everywhere()
                 );
             }
-            Ok(Some(ip)) if self.found.is_some_and(|before| before != *ip) => {
-                tracing::info!("{host} has moved to {ip}");
+            Err(error) => {
+                self.has_failed = true;
+                return tracing::info!(
+                    "{host} has no address: {error}; it is looked up again and again"
+                );
             }
-            Ok(Some(ip)) if self.failed => tracing::info!("{host} is at {ip} now"),
-            _ => {}
+        };
+        let shown = || found.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" and ");
+        if !self.found.is_empty() && self.found != found {
+            tracing::info!("{host} has moved to {}", shown());
+        } else if self.has_failed {
+            tracing::info!("{host} is at {} now", shown());
         }
-        let found = found.ok().flatten();
-        self.failed = found.is_none();
-        let Some(ip) = found else { return };
-        self.found = Some(ip);
-        self.place(ip, socket);
+        for (role, port) in &self.roles {
+            let ways = found.iter().map(|ip| SocketAddr::new(*ip, *port)).collect();
+            self.book.place_in(self.generation, *role, ways);
+        }
+        self.found = found;
+        self.has_failed = false;
+    }
+
+    /// Returns the addresses that the socket reaches. They are sorted, because name servers change their order.
+    fn reachable(&self, found: &[SocketAddr]) -> Vec<IpAddr> {
+        let mut reached: Vec<IpAddr> =
+            found.iter().map(SocketAddr::ip).filter(|ip| reaches(self.own_ip, *ip)).collect();
+        reached.sort_unstable();
+        reached.dedup();
+        reached.truncate(MAX_ADDRESSES);
+        reached
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::net::{Ipv4Addr, UdpSocket};
+    use std::net::Ipv4Addr;
+    use std::sync::atomic::{AtomicU8, Ordering};
 
     use synod_paxos::LeaderId;
 
     use super::*;
+    use crate::net::local;
 
-    const SILENT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+    const ROLE: Party = Party::Leader(LeaderId(0));
 
-    fn config(port: u16) -> ClusterConfig {
-        let file = ClusterConfig::sample("named", 1, port).unwrap();
-        file.replace("127.0.0.1", "n1.invalid").parse().unwrap()
+    fn place(own_addresses: Vec<(Address, SocketAddr)>, look_up: LookUp) -> Resolver {
+        let mut resolver =
+            Resolver::new(Arc::default(), Ipv4Addr::UNSPECIFIED.into(), own_addresses);
+        resolver.look_up = look_up;
+        let _ = resolver.place(&[(ROLE, "n1.invalid:7".parse().unwrap())]).recv();
+        resolver
     }
 
-    /// The members of a host with two addresses answer only at the second address.
+    fn addresses(all: &[&str]) -> Vec<SocketAddr> {
+        all.iter().map(|address| address.parse().unwrap()).collect()
+    }
+
     #[test]
-    fn the_next_address_is_used_if_a_member_is_silent_at_the_first() {
-        let member = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let port = member.local_addr().unwrap().port();
-        let answers = member.try_clone().unwrap();
-        thread::spawn(move || {
-            while let Ok((length, from)) = answers.recv_from(&mut [0; 2000])
-                && length > 0
-            {
-                answers.send_to(b"an answer", from).unwrap();
-            }
+    fn a_role_is_expected_at_all_addresses_of_its_host_that_the_socket_reaches() {
+        let resolver = place(Vec::new(), |_| {
+            Ok(addresses(&["192.0.2.2:7", "[2001:db8::1]:7", "192.0.2.1:7"]))
         });
-        let socket = Arc::new(Udp::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap());
-        keep_placed_by(&socket, &config(port), |at| {
-            let ips = [SILENT, Ipv4Addr::LOCALHOST];
-            Ok(ips.map(|ip| SocketAddr::from((ip, at.port()))).into())
+        assert_eq!(resolver.book().ways(ROLE)[..], addresses(&["192.0.2.1:7", "192.0.2.2:7"]));
+    }
+
+    #[test]
+    fn a_silent_role_is_looked_up_again_at_once() {
+        static LOOKUPS: AtomicU8 = AtomicU8::new(0);
+        let began = Instant::now();
+        let resolver = place(Vec::new(), |_| {
+            Ok(vec![([192, 0, 2, LOOKUPS.fetch_add(1, Ordering::Relaxed)], 7).into()])
         });
-        let leader = Party::Leader(LeaderId(0)).id().unwrap();
-        let start = Instant::now();
-        while socket.addresses().address(leader) != Some(member.local_addr().unwrap()) {
-            assert!(start.elapsed() < Duration::from_secs(60), "it stays at the first address");
+        let first = resolver.book().ways(ROLE);
+        resolver.book().on_silence(first[0]);
+        while resolver.book().ways(ROLE) == first {
             thread::yield_now();
         }
-        member.send_to(&[], member.local_addr().unwrap()).unwrap();
+        assert!(began.elapsed() < LATER);
     }
 
-    /// The order of the operating system counts, until a member has answered at one of the addresses.
     #[test]
-    fn addresses_are_tried_in_the_order_of_the_system() {
-        let me = Me::new(Party::Client, Arc::new(config(7101).identity()));
-        let mut name = Name::new(&"n1.invalid:7101".parse().unwrap(), Address::look_up, me);
-        let found = ["[2001:db8::1]:1", "192.0.2.1:1", "192.0.2.2:1"].map(|at| at.parse().unwrap());
-        let [v6, one, two] = found.map(|at: SocketAddr| at.ip());
-        let everywhere = "::".parse().unwrap();
-        assert_eq!(name.in_order(everywhere, &found), [v6, one, two]);
-        assert_eq!(name.in_order("0.0.0.0".parse().unwrap(), &found), [one, two]);
-        name.found = Some(two);
-        assert_eq!(name.in_order(everywhere, &found), [two, v6, one]);
+    fn the_name_of_the_own_member_is_not_looked_up() {
+        let own = local::address_of([crate::RoleKind::Leader]);
+        let resolver = place(vec![("n1.invalid:7".parse().unwrap(), own)], |_| {
+            Ok(addresses(&["127.0.1.1:7"]))
+        });
+        assert_eq!(resolver.book().ways(ROLE)[..], [own]);
     }
 }

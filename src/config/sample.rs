@@ -5,38 +5,32 @@ use std::io;
 
 use synod_paxos::{Limits, Quorums, Timing};
 
+use super::key_file::draw_secret;
 use super::{Address, ClusterConfig};
 use crate::membership::identity::ClusterId;
 use crate::membership::party::ROLE_KINDS;
 
 impl ClusterConfig {
     /// Writes the configuration of a new cluster on this machine. The argument `members` is the number of members, each
-    /// with a leader and an acceptor. The members' ports are consecutive and start at `port`. The cluster gets a random
-    /// id.
+    /// with a leader and an acceptor. The members' ports are consecutive and start at `port`.
+    ///
+    /// The cluster gets a random id and a secret key. Both are in the text, so keep that from other users.
     pub fn sample(cluster: &str, members: u16, port: u16) -> io::Result<String> {
         let mut ports = u32::from(port)..;
         ClusterConfig::sample_at(cluster, members, || ports.next().unwrap_or_default())
     }
 
-    /// Writes the configuration of a new cluster on this machine. The function `port` is called once for each port, and
-    /// each member has two ports.
+    /// Like [`sample`](Self::sample). The function `port` is called once for each port, and each member has two ports.
     pub fn sample_at<P: fmt::Display>(
         cluster: &str,
         members: u16,
-        mut port: impl FnMut() -> P,
+        port: impl FnMut() -> P,
     ) -> io::Result<String> {
-        let mut text = head("A cluster on this machine.", cluster)?;
-        for number in 1..=members {
-            let (leader, acceptor): (P, P) = (port(), port());
-            member(
-                &mut text,
-                number,
-                &format!("127.0.0.1:{leader}"),
-                &format!("127.0.0.1:{acceptor}"),
-            );
-        }
-        text.push_str(SETTINGS);
-        Ok(text)
+        let secret = blake3::Hash::from(draw_secret()?);
+        let key = format!(
+            "\n# Whoever has this secret may do all that a member may. A key file overrides it.\nkey = \"{secret}\"\n\n"
+        );
+        Ok(without_keys(cluster, members, port)?.replacen("\n\n", &key, 1))
     }
 
     /// Writes the configuration of a new cluster with one member on each machine. Each machine has two addresses, one
@@ -44,6 +38,9 @@ impl ClusterConfig {
     ///
     /// Members with a host name listen on all addresses of their machine, since many machines resolve their own name to
     /// a loopback address. The timing is for machines that are busy now and then: a primary is replaced after a second.
+    ///
+    /// The text has no key. Members start once they have a [key file](Self::set_key_file) or
+    /// [certificates](Self::set_certificates).
     pub fn sample_on(cluster: &str, machines: &[(Address, Address)]) -> io::Result<String> {
         let mut text = head("A cluster of machines. All of them have this very file.", cluster)?;
         let ips = || machines.iter().map(|(leader, _)| leader.ip());
@@ -63,13 +60,14 @@ impl ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// The text of a file with this configuration. Quorums by name and timers that only programs can set are left out.
+    /// The text of a file with this configuration. The secret `key`, quorums by name, and timers that only programs
+    /// can set are left out.
     pub fn to_toml(&self) -> String {
         let ClusterConfig { cluster, id, machine, .. } = self;
         let mut lines =
             vec![format!("cluster = {}\nid = \"{id}\"\nmachine = \"{machine}\"", quoted(cluster))];
         lines.extend(self.begins.map(|state| format!("begins = \"{state}\"")));
-        let keys = self.member_key_source().for_file();
+        let keys = self.settings.keys.for_file();
         lines.extend(keys.map(|path| format!("key_file = {}", quoted(path.display()))));
         let founders = self.founders();
         let names: Vec<String> = founders.members.iter().map(quoted).collect();
@@ -84,11 +82,10 @@ impl ClusterConfig {
                 quoted(&member.name),
                 quoted(member.data.display())
             ));
-            for (role, address) in
-                ROLE_KINDS.iter().filter_map(|kind| Some((kind.name(), kind.address(member)?)))
-            {
+            for kind in ROLE_KINDS {
+                let (role, Some(address)) = (kind.name(), kind.address(member)) else { continue };
                 lines.push(format!("{role} = \"{address}\""));
-                lines.extend(address.place().map(|place| format!("{role}_place = {place}")));
+                lines.extend(member.place(kind).map(|place| format!("{role}_place = {place}")));
             }
             lines.extend(member.bind.map(|ip| format!("bind = \"{ip}\"")));
         }
@@ -118,6 +115,22 @@ impl ClusterConfig {
         lines.extend(self.datagram.map(|bytes| format!("\n[network]\ndatagram = {bytes}")));
         lines.join("\n") + "\n"
     }
+}
+
+/// Writes the configuration of a new cluster on this machine, which has no keys unless a key file is added.
+pub fn without_keys<P: fmt::Display>(
+    cluster: &str,
+    members: u16,
+    mut port: impl FnMut() -> P,
+) -> io::Result<String> {
+    let mut text = head("A cluster on this machine.", cluster)?;
+    for number in 1..=members {
+        let leader = format!("127.0.0.1:{}", port());
+        let acceptor = format!("127.0.0.1:{}", port());
+        member(&mut text, number, &leader, &acceptor);
+    }
+    text.push_str(SETTINGS);
+    Ok(text)
 }
 
 /// A string of TOML.
@@ -221,8 +234,8 @@ reply_bytes = 33554432  # bytes of remembered answers, of all clients
 snapshot = 8388608      # bytes of commands between two snapshots; older commands are deleted then
 # store = 1000000000    # bytes of the store, above which puts are refused; by default a share of the memory
 
-# The most bytes of a datagram. Larger messages are sent in parts. By default 1232, or as many as the loopback
-# interface takes if all members are on this machine.
+# The most bytes of a datagram. Members begin with 1200, and find out how much more each path carries. By default up to
+# 1452, or as many as the loopback interface takes if all members are on this machine.
 # [network]
-# datagram = 1232
+# datagram = 1452
 ";

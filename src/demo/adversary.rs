@@ -1,4 +1,6 @@
-//! A simulated bad network for the demo: it loses, repeats, delays and reorders the datagrams that a member receives.
+//! A simulated bad network for the demo: it loses, repeats, delays and reorders the frames that a member receives.
+//!
+//! It stands behind QUIC, which would hide most of that from Paxos.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -55,9 +57,11 @@ impl Source for Adversary {
         if impairment.held.len() < HELD {
             self.socket.set_patience(if impairment.held.is_empty() { TIMEOUT } else { GLANCE })?;
             let received = self.socket.receive(buffer)?;
-            received.datagrams(buffer).for_each(|(from, it)| {
-                impairment.take(Datagram::new(from, it.to_vec()), &self.counts)
-            });
+            let mut frames = Vec::new();
+            self.socket.admit(received, buffer, &mut frames);
+            for frame in frames {
+                impairment.take(frame, &self.counts);
+            }
         }
         Ok(impairment.give(buffer, &self.counts))
     }

@@ -23,6 +23,7 @@ use thiserror::Error;
 
 use super::adversary::{Adversary, AdversaryCounts};
 use super::spawn::spawn;
+use crate::config::key_file::draw_secret;
 use crate::env::Environment;
 use crate::env::counters::{Counters, Counts};
 use crate::host::actor::HostedActor;
@@ -33,6 +34,7 @@ use crate::membership::party::Party;
 use crate::net::udp::Udp;
 use crate::storage::journal::MemoryJournal;
 use crate::system::sockets::PLAIN_DATAGRAM;
+use crate::wire::keys::{Access, Key, Keyring, Keys};
 use crate::wire::me::Me;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
@@ -122,6 +124,8 @@ pub struct Cluster {
     pub handles: Vec<DemoMember>,
     #[cfg_attr(test, allow(dead_code, reason = "`tests/library` uses it"))]
     pub identity: Arc<ClusterIdentity>,
+    #[cfg_attr(test, allow(dead_code, reason = "`tests/library` uses it"))]
+    pub keys: Arc<Keyring>,
     pub(super) impairments: Arc<AdversaryCounts>,
     pub started: Instant,
     finished: Receiver<()>,
@@ -134,8 +138,13 @@ impl Cluster {
         }
         let count = usize::from(config.leaders) + usize::from(config.acceptors) + 1;
         let local = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let sockets: Vec<Arc<Udp>> =
-            (0..count).map(|_| Udp::bind(local).map(Arc::new)).collect::<io::Result<_>>()?;
+        let keys = Arc::new(Keyring::new(Keys::only(Key::new(draw_secret()?, Access::Member))));
+        let bind = |number: usize| {
+            // The last one is the client.
+            let role = (number + 1 < count).then(|| number.to_string());
+            Ok(Arc::new(Udp::bind(local)?.with_keys(&keys, role)))
+        };
+        let sockets: Vec<Arc<Udp>> = (0..count).map(bind).collect::<io::Result<_>>()?;
         let cluster = Arc::new(identity(config)?);
         let ids: Vec<Id> = match config.runtime {
             // Stateright binds each actor to the address that is encoded in its id.
@@ -182,7 +191,7 @@ impl Cluster {
             handles.push(DemoMember { name, address, view: member.view, how });
         }
         spawned.into_iter().try_for_each(|(id, probe)| spawn(id, probe))?;
-        Ok(Cluster { handles, identity: cluster, impairments, started, finished })
+        Ok(Cluster { handles, identity: cluster, keys, impairments, started, finished })
     }
 
     pub fn leaders(&self) -> impl Iterator<Item = &DemoMember> {

@@ -61,8 +61,6 @@ sites! {
     ShortSlices,
     /// A client may ask few questions in a turn.
     FewQuestions,
-    /// Few frames are assembled at a time.
-    FewAssemblies,
     /// Only one client gets wide frames.
     OneWideClient,
     /// The host passes on no more commands than the leader's window has instances, and few reads.

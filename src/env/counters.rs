@@ -63,12 +63,10 @@ counters! {
     malformed,
     /// The number of handled datagrams that came from another cluster or were addressed to another role.
     foreign,
-    /// The number of frames that were given up because some of their parts did not arrive in time.
-    incomplete,
     /// The number of rejected messages and handshakes. A message is rejected if its sender may not send it, or if it
     /// arrives before the role takes part.
     rejected,
-    /// The number of frames sent, each in one datagram or in several fragments.
+    /// The number of frames sent.
     sent,
     /// The number of frames that the operating system refused to send, and of messages that were too large for a frame.
     unsent,

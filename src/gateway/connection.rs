@@ -130,9 +130,7 @@ async fn results(asked: Option<&mut Asked>) -> Option<Result<Vec<KvResult>, Fail
         Outcome::Done(Done { answer: Answer::Reply(reply), .. }) => {
             match KvResult::decode(&reply).filter(|results| results.len() == *operations) {
                 Some(results) => return Some(Ok(results)),
-                None => {
-                    "ERR not done: the members run an older version, or no key-value store".into()
-                }
+                None => "ERR not done: the members run no key-value store".into(),
             }
         }
         Outcome::Done(Done { answer, .. }) => {

@@ -11,9 +11,6 @@ use crate::membership::party::RoleKind;
 /// The time between two questions, and the longest wait for an answer.
 const POLL: Duration = Duration::from_secs(1);
 
-/// The pause after no leader has answered. Those before 0.1.3 never do.
-const REST: Duration = Duration::from_secs(5);
-
 /// The last time that a leader has told, and when the answer came.
 type Told = Mutex<Option<(Duration, Instant)>>;
 
@@ -52,7 +49,7 @@ fn ask(told: &Weak<Told>, mut config: ClusterConfig) {
                 }
             }
         }
-        thread::sleep(REST);
+        thread::sleep(POLL);
         config = config.current();
     }
 }

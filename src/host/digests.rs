@@ -196,9 +196,8 @@ impl Digests {
         }
         let running = self.job.as_ref().map(|job| job.at);
         let Some(at) = running.or(self.own.map(|own| own.at)) else { return };
-        // Send the chosen commands at once. If they were batched with later ones, the followers would execute past `at`
-        // in one step, and could not hash their state at `at`.
         out.is_urgent = true;
+        out.digest_at = Some(at);
         for leader in view.other_leader_ids() {
             out.send(leader, Parcel::StatusRequest(StatusRequest::MachineDigest(at)));
         }

@@ -13,7 +13,6 @@
 //!   thread repeats the announcement. So a second of silence is not due to the disk, and leaders then ignore the latency
 //!   that the acceptor has reported. A primary (the elected leader) that hears no acceptor thus stops extending its timeout,
 //!   and steps down.
-//! - An acceptor of synod 0.1.3 is silent during a sync. So its latency is ignored only after a second plus two syncs.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -110,15 +109,7 @@ struct Sample {
 #[derive(Clone, Copy, Debug)]
 struct Report {
     latency: Duration,
-    entry_count: u64,
-    /// When `latency` or `entry_count` last changed. Repeated values are not a new measurement: an idle acceptor of
-    /// synod 0.1.3 reports its slowest sync for ever.
-    measured_at: Instant,
     heard_at: Instant,
-    incarnation: u32,
-    /// True if the acceptor has announced a slow disk since its last start. That shows that it has a keep-alive, and so is
-    /// not silent during its syncs.
-    keeps_alive: bool,
 }
 
 /// Includes acceptors that are being removed: they still vote on the log entries of the old membership.
@@ -149,9 +140,8 @@ impl Report {
     /// Returns the acceptor's disk latency as of `now`; `None` if the acceptor has stopped answering, or has saved
     /// nothing yet.
     fn current(&self, now: Instant) -> Option<Duration> {
-        let latency = aged(self.latency.min(SLOWEST), self.measured_at, now);
-        let in_syncs = if self.keeps_alive { Duration::ZERO } else { 2 * latency };
-        let is_silent = now >= self.heard_at + in_syncs + SILENCE;
+        let latency = self.latency.min(SLOWEST);
+        let is_silent = now >= self.heard_at + SILENCE;
         (!is_silent && !latency.is_zero()).then_some(latency)
     }
 }
@@ -181,21 +171,7 @@ impl DiskLatency {
     pub(super) fn on_header(&mut self, header: &Header, view: View<'_>) {
         if has_acceptor(view.membership(), header.from) {
             let latency = Duration::from_millis(header.sync.into());
-            self.add_report(
-                header.from,
-                latency,
-                (header.incarnation, header.entry_count),
-                view.now,
-            );
-        }
-    }
-
-    /// Records that an acceptor has announced its slow disk, in a frame with this header.
-    pub(super) fn on_announcement(&mut self, header: &Header, view: View<'_>) {
-        self.on_header(header, view);
-        if let Some(report) = self.reports.get_mut(&header.from) {
-            report.keeps_alive = true;
-            self.refreshed_at = None;
+            self.add_report(header.from, latency, view.now);
         }
     }
 
@@ -217,26 +193,10 @@ impl DiskLatency {
         self.announced_at.is_some()
     }
 
-    /// Records the disk latency that the acceptor `from` has reported. `journal` holds the acceptor's incarnation (an id
-    /// that changes at each restart) and the number of entries in its journal.
-    fn add_report(&mut self, from: Party, latency: Duration, journal: (u32, u64), now: Instant) {
-        let (incarnation, entry_count) = journal;
+    /// Records the disk latency that the acceptor `from` has reported.
+    fn add_report(&mut self, from: Party, latency: Duration, now: Instant) {
         let before = self.reports.get(&from);
-        let keeps_alive =
-            before.is_some_and(|before| before.keeps_alive && before.incarnation == incarnation);
-        let mut report = Report {
-            latency,
-            entry_count,
-            measured_at: now,
-            heard_at: now,
-            incarnation,
-            keeps_alive,
-        };
-        if let Some(before) = before
-            && (before.latency, before.entry_count) == (latency, entry_count)
-        {
-            report.measured_at = before.measured_at;
-        }
+        let report = Report { latency, heard_at: now };
         let is_known = |before: &Report| {
             before.latency == latency && before.current(now) == report.current(now)
         };
@@ -370,10 +330,9 @@ impl DiskLatency {
 
 #[cfg(test)]
 mod tests {
-    use synod_paxos::{AcceptorId, Epoch, Quorums};
+    use synod_paxos::AcceptorId;
 
     use super::*;
-    use crate::membership::MemberRole;
 
     fn millis(millis: u64) -> Duration {
         Duration::from_millis(millis)
@@ -452,7 +411,7 @@ mod tests {
             (0, 70_000, 200),
         ];
         for (place, took, expected) in cases {
-            latency.add_report(acceptor(place), millis(took), (0, 0), now);
+            latency.add_report(acceptor(place), millis(took), now);
             assert_eq!(quorum(&mut latency, now), millis(expected), "{place} {took}");
         }
         let extensions = [Timer::Election, Timer::Resend, Timer::Heartbeat];
@@ -463,15 +422,15 @@ mod tests {
     }
 
     #[test]
-    fn an_acceptor_counts_only_while_its_disk_or_the_own_one_explains_its_silence() {
+    fn an_acceptor_counts_only_while_it_is_heard_or_the_own_disk_explains_its_silence() {
         let mut latency = of_three();
         let start = Instant::now();
         for (place, took) in [(0, 1), (1, 1), (2, 3000)] {
-            latency.add_report(acceptor(place), millis(took), (0, 0), start);
+            latency.add_report(acceptor(place), millis(took), start);
         }
         latency.add_own(millis(4000), start + millis(4000));
-        let later = [4000, 5100, 10_900, 11_000].map(|at| quorum(&mut latency, start + millis(at)));
-        assert_eq!(later, [1, 3000, 3000, 0].map(millis));
+        let later = [4000, 4900, 5100].map(|at| quorum(&mut latency, start + millis(at)));
+        assert_eq!(later, [1, 1, 0].map(millis));
     }
 
     #[test]
@@ -481,43 +440,9 @@ mod tests {
         let mut now = Instant::now();
         for _ in 0..10 {
             prober.add_own(SLOWEST, now);
-            leader.add_report(acceptor(0), millis(prober.for_header().into()), (0, 0), now);
+            leader.add_report(acceptor(0), millis(prober.for_header().into()), now);
             assert_eq!(quorum(&mut leader, now), SLOWEST);
             now = prober.probe_at().unwrap() + SLOWEST;
-        }
-    }
-
-    /// It goes on reporting its latency. Without its announcement, a deaf primary would wait for two of its syncs.
-    #[test]
-    fn an_acceptor_that_is_being_removed_is_still_known_to_have_a_keep_alive() {
-        let role = |place| MemberRole::founder("n", acceptor(place), String::new());
-        let membership = Membership {
-            epoch: Epoch { number: 1, ..Epoch::default() },
-            is_released: false,
-            version: 7,
-            quorums: Quorums::Sizes { phase1: 1, phase2: 1 },
-            roles: vec![role(0), MemberRole { is_leaving: true, ..role(1) }],
-        };
-        let mut latency = of_three();
-        let start = Instant::now();
-        latency.add_report(acceptor(1), SLOWEST, (0, 0), start);
-        latency.reports.get_mut(&acceptor(1)).unwrap().keeps_alive = true;
-        latency.follow(&membership);
-        latency.add_report(acceptor(1), SLOWEST, (0, 0), start);
-        assert_eq!(quorum(&mut latency, start), SLOWEST);
-        assert_eq!(quorum(&mut latency, start + SILENCE), Duration::ZERO);
-    }
-
-    /// After one slow sync, an idle acceptor of synod 0.1.3 reports the same latency for ever.
-    #[test]
-    fn a_report_that_is_only_repeated_expires() {
-        let mut latency = of_three();
-        let start = Instant::now();
-        for second in 0..60 {
-            let now = start + Duration::from_secs(second);
-            latency.add_report(acceptor(0), SLOWEST, (0, second / 50), now);
-            let expected = if (25..50).contains(&second) { MIN_LATENCY } else { SLOWEST };
-            assert_eq!(quorum(&mut latency, now), expected, "after {second} s");
         }
     }
 }

@@ -1,16 +1,13 @@
 //! Checks and decodes the datagrams that a role (a leader or an acceptor) receives. This first stage of the host never
 //! calls the protocol's code.
 //!
-//! A **frame** is a header with its messages. A frame that is too large for one datagram arrives as
-//! **fragments**, which are reassembled here. For each frame, this module checks the protocol
-//! version, the rights of the sender's key, and the addressee.
+//! A **frame** is a header with its messages. For each frame, this module checks the protocol version, the rights of the
+//! sender's key, and the addressee.
 //!
 //! Each client also has a **budget** for each turn of the host (one pass over the waiting
 //! datagrams), so that it cannot keep the role busy with status requests or new sessions.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ahash::AHashMap;
@@ -18,17 +15,16 @@ use stateright::actor::Id;
 use synod_paxos::{CommandRef, Invariants, Message, holds};
 
 use super::handshake::Handshake;
-use super::outbox::{Outbox, Parcel};
+use super::outbox::{Origin, Outbox, Parcel};
 use super::view::View;
 use crate::env::buggify::{Limit, Site};
 use crate::env::rate_limit::RateLimit;
-use crate::membership::party::Party;
+use crate::membership::party::{Party, on_channel};
 use crate::status::{Report, StatusRequest};
 use crate::storage::snapshots::Transfer;
 use crate::wire::datagram::Datagram;
-use crate::wire::fragments::Assembly;
 use crate::wire::gossip::GossipMessage;
-use crate::wire::keys::{Access, Quota};
+use crate::wire::keys::Access;
 use crate::wire::notice::Notice;
 use crate::wire::reference::Reference;
 use crate::wire::{Header, Kind, Opened, WireError, open, requests};
@@ -66,9 +62,6 @@ pub enum Content<'a> {
     Gossip(GossipMessage),
     Transfer(Transfer),
     Notice(Notice),
-    /// A frame that was split over several datagrams, and has just been reassembled. The frame is not decoded yet: the
-    /// caller must pass it to [`Inbound::receive`].
-    Assembled(Datagram),
     /// A frame that comes from another cluster, or is addressed to another leader or acceptor. Only its kind is kept.
     Foreign(Kind),
 }
@@ -76,10 +69,6 @@ pub enum Content<'a> {
 /// The stage of the host that checks and decodes received datagrams.
 #[derive(Debug)]
 pub struct Inbound {
-    /// The buffers that reassemble frames which were split over several datagrams. Senders with different access rights
-    /// or quotas get different buffers. Otherwise a client could inject fragments into a member's frame, or evict that
-    /// frame.
-    assemblies: BTreeMap<(Access, Option<Arc<Quota>>), Assembly>,
     /// How much of its [`CLIENT_BUDGET`] each client has spent in this iteration of the event loop.
     spent: AHashMap<Id, usize>,
     /// Limits how often clients are told that they have reached the wrong cluster or addressee.
@@ -94,7 +83,6 @@ impl Default for Inbound {
     fn default() -> Self {
         let ten_a_second = || RateLimit::new(10, Duration::from_secs(1));
         Inbound {
-            assemblies: BTreeMap::new(),
             spent: AHashMap::new(),
             notices_to_clients: ten_a_second(),
             notices_to_members: ten_a_second(),
@@ -117,15 +105,10 @@ impl Inbound {
     pub fn invariants(&self, view: View<'_>) -> Invariants {
         let max = view.limit(CLIENT_BUDGET) + QUERY_COST;
         let is_within = |spent: &usize| *spent < max || *spent == CLIENT_BUDGET.usual;
-        holds(
-            self.spent.values().all(is_within),
-            "a client has had more than its share of a turn",
-        )?;
-        self.assemblies.values().try_for_each(Assembly::invariants)
+        holds(self.spent.values().all(is_within), "a client has had more than its share of a turn")
     }
 
-    /// Checks and decodes a datagram. Returns `None` if the datagram is dropped, or if it is one fragment of a larger
-    /// frame that is still incomplete. Dropped datagrams are counted in `out`.
+    /// Checks and decodes a datagram. Returns `None` if it is dropped, and counts that in `out`.
     ///
     /// `id_of` turns a client's network address into an id.
     #[inline]
@@ -166,9 +149,6 @@ impl Inbound {
     ) -> Result<Option<Arrival<'a>>, WireError> {
         let opened = open(&datagram.bytes)?;
         let Opened { kind, header, .. } = opened;
-        if header.version > view.me.speaks {
-            return Err(WireError::Version(header.version));
-        }
         if !datagram.access.permits(&opened) {
             out.reject(header.from, &(datagram.access, kind));
             return Ok(None);
@@ -189,10 +169,9 @@ impl Inbound {
         let is_client = header.from == Party::Client;
         let is_behind = kind == Kind::Protocol && is_client && has_old_membership(&header, view);
         // `Party::Client` as the addressee means that the sender does not know who is at this address. Any leader or
-        // acceptor of the cluster takes gossip and fragments with that addressee.
-        let is_for_any_role = matches!(kind, Kind::Gossip | Kind::Fragment)
-            && header.to == Party::Client
-            && view.me.is_of_cluster(&header);
+        // acceptor of the cluster takes gossip with that addressee.
+        let is_for_any_role =
+            kind == Kind::Gossip && header.to == Party::Client && view.me.is_of_cluster(&header);
         if kind == Kind::Notice || !(view.me.is_meant(&header) || is_for_any_role) {
             // A client with an outdated membership may name the wrong addressee. Such a client is sent the current
             // membership later, and must not be told that it is misconfigured.
@@ -205,12 +184,13 @@ impl Inbound {
         }
         // Call `id_of` only now that the sender is known to be of this cluster. The call stores an IPv6 address in the
         // transport's table of ids, and senders from other clusters must not fill that table.
-        let src = header.from.id().unwrap_or_else(|| id_of(datagram.from));
-        let cost = if matches!(kind, Kind::Protocol | Kind::Fragment) { 0 } else { QUERY_COST };
+        let src =
+            header.from.id().unwrap_or_else(|| on_channel(id_of(datagram.from), header.channel));
+        let cost = if kind == Kind::Protocol { 0 } else { QUERY_COST };
         if is_client && !self.try_spend(src, cost, view, out) {
             return Ok(None);
         }
-        let Some(mut content) = self.decode(datagram, opened, view, out)? else { return Ok(None) };
+        let Some(mut content) = self.decode(opened, view, out)? else { return Ok(None) };
         if is_client && let Content::Messages(messages) = &mut content {
             messages.retain(|message| match message {
                 Message::Open { .. } => self.try_spend(src, 1, view, out),
@@ -220,11 +200,9 @@ impl Inbound {
         Ok(Some(Arrival { header, src, is_behind, content }))
     }
 
-    /// Decodes the body of a received frame. Returns `None` if the sender may not send this kind of frame, or if the
-    /// frame is one fragment of a larger frame that is still incomplete.
+    /// Decodes the body of a received frame. Returns `None` if the sender may not send this kind of frame.
     fn decode<'a>(
         &mut self,
-        datagram: &Datagram,
         opened: Opened<'a>,
         view: View<'_>,
         out: &mut Outbox,
@@ -250,53 +228,12 @@ impl Inbound {
             (Kind::Report, Party::Leader(_) | Party::Acceptor(_)) => {
                 Content::Report(opened.message()?)
             }
-            (Kind::Fragment, _) => match self.assemble(datagram, &opened, view, out)? {
-                Some(frame) => Content::Assembled(frame),
-                None => return Ok(None),
-            },
             (kind @ (Kind::Report | Kind::Notice | Kind::Transfer | Kind::Receipts), from) => {
                 out.reject(from, &kind);
                 return Ok(None);
             }
         };
         Ok(Some(content))
-    }
-
-    /// Stores one fragment of a frame that spans several datagrams. Returns the whole frame once all its fragments have
-    /// arrived.
-    fn assemble(
-        &mut self,
-        datagram: &Datagram,
-        fragment: &Opened<'_>,
-        view: View<'_>,
-        out: &mut Outbox,
-    ) -> Result<Option<Datagram>, WireError> {
-        let Datagram { from, access, .. } = *datagram;
-        let quota = datagram.quota.clone();
-        let assemblies_before = self.assemblies.len();
-        let assembly = self
-            .assemblies
-            .entry((access, quota.clone()))
-            .or_insert_with(|| Assembly::new(view.environment.buggify()));
-        let given_up_before = assembly.given_up();
-        let added = assembly.add(from, fragment, view.now);
-        out.counters.incomplete.add(assembly.given_up() - given_up_before);
-        // Drop unused reassembly buffers whenever a new one is created. Each quota has its own buffer, so every change
-        // of a quota in the key file would otherwise leave an old buffer behind.
-        if self.assemblies.len() > assemblies_before {
-            self.drop_unused_assemblies(view, out);
-        }
-        Ok(added?.map(|bytes| Datagram { from, bytes, access, quota }))
-    }
-
-    /// Discards the partly received frames that have timed out, and then the reassembly buffers that are empty.
-    fn drop_unused_assemblies(&mut self, view: View<'_>, out: &Outbox) {
-        self.assemblies.retain(|_, assembly| {
-            let given_up_before = assembly.given_up();
-            assembly.give_up_the_old(view.now);
-            out.counters.incomplete.add(assembly.given_up() - given_up_before);
-            !assembly.is_empty()
-        });
     }
 
     /// Charges `cost` to the client's work budget for this iteration of the event loop. If the budget was already used
@@ -335,7 +272,7 @@ impl Inbound {
         let is_client = header.from == Party::Client;
         let expects_answer = match kind {
             Kind::StatusRequest | Kind::Handshake => true,
-            Kind::Protocol | Kind::Fragment | Kind::Gossip => is_client,
+            Kind::Protocol | Kind::Gossip => is_client,
             _ => false,
         };
         // A joining member learns a moment later than its peers that it is in the membership. Until then, do not answer
@@ -349,7 +286,10 @@ impl Inbound {
         if expects_answer && !is_early && me.party() != Party::Client && rate_limit.allows(view.now)
         {
             let notice = Notice { here: me.name(), cluster: cluster.brief() };
-            out.answer(address, Parcel::Notice(header.from, notice));
+            out.answer(
+                Origin { address, channel: header.channel },
+                Parcel::Notice(header.from, notice),
+            );
         }
         Content::Foreign(kind)
     }
@@ -362,8 +302,7 @@ fn is_closed_to(frame: &Opened<'_>, view: View<'_>) -> bool {
         return false;
     }
     match frame.kind {
-        // A frame in fragments is checked again when it is whole.
-        Kind::Gossip | Kind::Fragment => false,
+        Kind::Gossip => false,
         Kind::StatusRequest => matches!(frame.message(), Ok(StatusRequest::Log(_))),
         _ => true,
     }
@@ -371,8 +310,6 @@ fn is_closed_to(frame: &Opened<'_>, view: View<'_>) -> bool {
 
 /// Returns true if `header` comes from a client of this cluster that knows only an outdated membership.
 fn has_old_membership(header: &Header, view: View<'_>) -> bool {
-    // A client has no journal entries to count, so it uses the field `entry_count` for another purpose. The field holds
-    // the client's epoch (membership version) plus one, or zero if the client does not state its epoch.
-    let epoch = u64::from(view.membership().epoch.number);
-    (1..=epoch).contains(&header.entry_count) && view.me.is_of_cluster(header)
+    header.epoch.is_some_and(|known| known < view.membership().epoch.number)
+        && view.me.is_of_cluster(header)
 }

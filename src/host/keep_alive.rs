@@ -173,12 +173,14 @@ impl KeepAlive {
         if !is_permitted {
             return false;
         }
-        let Some(reports) = opened.message().ok().and_then(|asked| last.answer(asked, busy_for))
+        let Some(report) = opened.message().ok().and_then(|asked| last.answer(asked, busy_for))
         else {
             return false;
         };
-        let header = last.me.header(Party::Client, 0);
-        for frame in reports.iter().filter_map(|report| encode_one(header, report).ok()) {
+        let channel = opened.header.channel;
+        if let Ok(frame) =
+            encode_one(Header { channel, ..last.me.header(Party::Client, 0) }, &report)
+        {
             // Ignore a failed send: the client asks again.
             let _ = transport.send(transport.id(datagram.from), &frame);
         }
@@ -187,9 +189,9 @@ impl KeepAlive {
 }
 
 impl LastStatus {
-    fn answer(&self, request: StatusRequest, busy_for: Duration) -> Option<Vec<Report>> {
+    fn answer(&self, request: StatusRequest, busy_for: Duration) -> Option<Report> {
         match request {
-            StatusRequest::Status => Some(vec![Report::Status(Box::new(self.status.clone()))]),
+            StatusRequest::Status => Some(Report::Status(Box::new(self.status.clone()))),
             StatusRequest::Noticed => {
                 let words = format!(
                     "is alive, and has been busy with its state machine for {:.1} s",
@@ -198,13 +200,12 @@ impl LastStatus {
                 let busy = RoleFinding::new(topic::STATE, "busy", HealthState::Healthy, words);
                 let mut noticed = self.noticed.clone();
                 noticed.findings.push(busy);
-                Some(noticed.reports().collect())
+                Some(Report::Noticed(noticed))
             }
-            StatusRequest::Versions => Some(vec![Report::Versions(self.versions)]),
-            StatusRequest::OF_PROBE => Some(Vec::new()),
+            StatusRequest::Versions => Some(Report::Versions(self.versions)),
             // Only the role's own thread has the log from which to compute a digest. Answer that there is none, or the
             // client would wait until its timeout.
-            StatusRequest::Digest(at) => Some(vec![Report::Digest(at, None)]),
+            StatusRequest::Digest(at) => Some(Report::Digest(at, None)),
             _ => None,
         }
     }

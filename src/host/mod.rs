@@ -49,6 +49,7 @@ mod core;
 pub mod digests;
 pub mod disk_latency;
 pub mod divergence;
+pub mod error;
 pub mod gossip;
 pub mod handover;
 pub mod handshake;
@@ -104,7 +105,8 @@ use crate::env::counters::Counters;
 use crate::env::panics::holding_panics;
 use crate::env::{Environment, earlier};
 use crate::membership::Membership;
-use crate::net::local::LeaderEnd;
+use crate::membership::party::{Party, RoleKind};
+use crate::net::local::RoleEnd;
 use crate::net::pump::Turn;
 use crate::net::udp::Transport;
 use crate::storage::journal::Journal;
@@ -138,7 +140,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
     type Error = Stop;
 
     fn deadline(&self) -> Option<Instant> {
-        if self.outbound.local_clients.has_frames() {
+        if self.outbound.local.has_frames() {
             return Some(self.core.view().now);
         }
         let own = earlier(self.outbound.next_timer(), self.latency.next_probe());
@@ -146,7 +148,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
     }
 
     fn set_waker(&mut self, waker: Waker) {
-        self.outbound.local_clients.set_waker(waker.clone());
+        self.outbound.local.set_waker(waker.clone());
         self.services.set_waker(waker);
     }
 
@@ -197,11 +199,16 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     ) -> Result<Self, Stop> {
         let Prepared { me, actor, storage, journal, recorder, neighbour, services } = prepared;
         let keep_alive = Arc::clone(&services.keep_alive);
-        let local_clients = LeaderEnd::new(Arc::clone(&services.local_link));
+        let kind = if matches!(me.party(), Party::Acceptor(_)) {
+            RoleKind::Acceptor
+        } else {
+            RoleKind::Leader
+        };
+        let local = RoleEnd::new(Arc::clone(&services.local_link), kind);
         let mut services = Services::new(services, actor.heartbeat_interval());
         let core = Core::start(actor, me, &storage, recorder, keep_alive, environment);
         let view = core.view();
-        let mut outbound = Outbound::new(journal, transport, neighbour, local_clients, view.now);
+        let mut outbound = Outbound::new(journal, transport, neighbour, local, view.now);
         let network = outbound.network(view.now);
         let saved_membership = services.saved_membership(view);
         let mut host = Host {
@@ -245,7 +252,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     }
 
     fn receive_all(&mut self, datagrams: &mut Vec<Datagram>) -> Result<(), Stop> {
-        self.outbound.local_clients.receive(datagrams);
+        self.outbound.local.receive(datagrams);
         for datagram in datagrams.drain(..) {
             self.receive(&datagram)?;
             self.step_submitted();
@@ -425,7 +432,6 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     fn adopt(&mut self, membership: Option<Membership>) -> Result<(), Stop> {
         let Some(membership) = membership else { return Ok(()) };
         if let Some(me) = self.services.adopt(membership, self.core.view())? {
-            self.outbound.set_versions(me.membership().version, me.speaks);
             self.core.me = me;
             self.services.forget_former_members(self.core.view());
         }

@@ -2,6 +2,7 @@
 //!
 //! No other part of the host writes to the journal, the network or the timers. This module makes no decisions.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -10,16 +11,16 @@ use synod_paxos::{Invariants, Timer};
 
 use super::disk_latency::DiskLatency;
 use super::neighbour::Neighbour;
-use super::outbox::{Outbox, Parcel, To};
+use super::outbox::{Origin, Outbox, Parcel, To};
 use super::stop::Stop;
 use super::timers::Timers;
 use super::underway::{NetworkDelay, Underway};
 use super::view::View;
 use super::wide_clients::WideClients;
 use crate::env::counters::Counters;
-use crate::membership::party::Party;
-use crate::net::local::LeaderEnd;
-use crate::net::quic::{Ticket, USUAL_PACKET};
+use crate::membership::party::{Party, channel_of, on_channel};
+use crate::net::local::{self, RoleEnd};
+use crate::net::quic::Ticket;
 use crate::net::udp::{Network, Transport};
 use crate::storage::journal::{Journal, JournalStats};
 use crate::wire::datagram::Datagram;
@@ -40,7 +41,9 @@ pub struct Outbound<T, J> {
     transport: T,
     timers: Timers,
     neighbour: Neighbour,
-    pub(super) local_clients: LeaderEnd,
+    pub(super) local: RoleEnd,
+    /// What the transport was last told about where each role calls from.
+    callers: BTreeMap<Party, SocketAddr>,
     last_sync: Option<JournalSync>,
     /// The socket's settings and statistics, as the operating system reported them at `network_read_at`.
     network: Network,
@@ -66,30 +69,20 @@ pub(super) struct Framing<'a> {
     pub(super) underway: &'a Underway,
 }
 
-/// The socket from which a message is sent.
-enum Socket {
-    /// The socket on which this role listens. Use it if the receiver will answer to the datagram's source address.
-    Listening,
-    /// Any socket. If there is a ticket, the transport keeps it while the message is in flight, so that the host can tell
-    /// when the transport is done with the message.
-    Any(Option<Ticket>),
-    /// The socket for a message that tests whether a firewall lets this member through. See [`Transport::probe`].
-    OfProbe,
-}
-
 impl<T: Transport, J: Journal> Outbound<T, J> {
     pub(super) fn new(
         journal: J,
         transport: T,
         neighbour: Neighbour,
-        local_clients: LeaderEnd,
+        local: RoleEnd,
         now: Instant,
     ) -> Self {
         Outbound {
             journal,
             timers: Timers::default(),
             neighbour,
-            local_clients,
+            local,
+            callers: BTreeMap::new(),
             last_sync: None,
             network: transport.network(),
             network_read_at: now,
@@ -128,45 +121,45 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
     pub(super) fn send(&mut self, outbox: &mut Outbox, framing: Framing<'_>, view: View<'_>) {
         let Outbox { references, messages, receipts, parcels, counters, .. } = outbox;
         self.neighbour.publish_identity(view);
-        let seat = (view.me.party(), view.membership().epoch.number);
-        self.local_clients.publish(view.is_admitted.then_some(seat));
         self.send_bundled(references, framing, view, counters);
         let heartbeats = framing.underway.take_heartbeats(messages);
         self.send_bundled(messages, framing, view, counters);
         for (to, heartbeat) in heartbeats {
             let frame = encode_one(self.header(to, framing, view), &heartbeat);
-            self.transmit(to, frame, Socket::Any(None), counters);
+            self.transmit(to, frame, None, counters);
         }
         self.send_bundled(receipts, framing, view, counters);
         for (to, parcel) in parcels.drain(..) {
             let to = match to {
                 To::Id(id) => id,
-                To::Address(address) => self.id(address),
+                To::Origin(Origin { address, channel }) => on_channel(self.id(address), channel),
             };
             let addressed = self.header(to, framing, view);
-            // Gossip names no receiver in its header, because the sender may not know the receiver's id.
-            let unaddressed =
-                Header { incarnation: framing.incarnation, ..view.me.header(Party::Client, 0) };
-            let any = Socket::Any(framing.underway.ticket(to));
-            let (frame, socket) = match &parcel {
-                Parcel::StatusRequest(request) => (encode_one(addressed, request), any),
-                Parcel::Report(report) => (encode_one(addressed, report), any),
-                Parcel::Transfer(transfer) => (encode_one(addressed, transfer), any),
-                Parcel::Handshake(handshake) => {
-                    (encode_one(addressed, handshake), Socket::Listening)
-                }
+            let Header { incarnation, channel, .. } = addressed;
+            let frame = match &parcel {
+                Parcel::StatusRequest(request) => encode_one(addressed, request),
+                Parcel::Report(report) => encode_one(addressed, report),
+                Parcel::Transfer(transfer) => encode_one(addressed, transfer),
+                Parcel::Handshake(handshake) => encode_one(addressed, handshake),
                 Parcel::Refusal(role, handshake) => {
-                    (encode_one(self.header(*role, framing, view), handshake), any)
+                    encode_one(self.header(*role, framing, view), handshake)
                 }
-                Parcel::Gossip(gossip) => (encode_one(unaddressed, gossip), Socket::Listening),
-                Parcel::Probe(gossip) => (encode_one(unaddressed, gossip), Socket::OfProbe),
+                // Gossip names no receiver in its header, because the sender may not know the receiver's id.
+                Parcel::Gossip(gossip) => encode_one(
+                    Header { incarnation, channel, ..view.me.header(Party::Client, 0) },
+                    gossip,
+                ),
                 // A notice (an error reply) goes to senders outside the cluster. Leave the cluster's id out of its
                 // header, or they could use the id to forge messages of members.
                 Parcel::Notice(to, notice) => {
-                    (encode_one(Header { to: *to, ..Header::NOBODYS }, notice), any)
+                    encode_one(Header { to: *to, channel, ..Header::NOBODYS }, notice)
                 }
             };
-            self.transmit(to, frame, socket, counters);
+            let ticket = match parcel {
+                Parcel::Handshake(_) | Parcel::Gossip(_) => None,
+                _ => framing.underway.ticket(to),
+            };
+            self.transmit(to, frame, ticket, counters);
         }
     }
 
@@ -201,17 +194,10 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
 
     /// Returns the size up to which a frame takes further messages, if this many are sent to `to` together.
     fn max_frame(&self, to: Id, messages: usize, framing: Framing<'_>) -> usize {
-        let width = framing.wide_clients.width(to);
-        if !framing.underway.is_by_quic(to) {
-            return width.bytes(self.max_datagram());
-        }
-        // QUIC sends a larger frame in a stream, even where packets are larger. A heartbeat in that frame could then wait
-        // behind bulk data.
-        let datagram = self.max_datagram().min(USUAL_PACKET);
         // QUIC repeats only what is in a stream. If it lost a frame of a burst, the repair would wait behind all others.
         // Heartbeats have frames of their own beside log entries.
         let is_burst = messages >= BURST && framing.underway.ticket(to).is_some();
-        if is_burst { Width::Wide } else { width }.bytes(datagram)
+        if is_burst { Width::Wide } else { framing.wide_clients.width(to) }.bytes()
     }
 
     fn send_frame(
@@ -227,17 +213,13 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
                 self.neighbour.push(frame);
                 counters.sent.add(1);
             }
-            // In the demo, a host may also run a client. A client must send from its listening socket, because members
-            // answer to the source address.
-            _ if view.me.party() == Party::Client => {
-                self.transmit(to, frame, Socket::Listening, counters);
-            }
-            _ => self.transmit(to, frame, Socket::Any(framing.underway.ticket(to)), counters),
+            _ => self.transmit(to, frame, framing.underway.ticket(to), counters),
         }
     }
 
     pub(super) fn header(&self, to: Id, framing: Framing<'_>, view: View<'_>) -> Header {
         Header {
+            channel: channel_of(to),
             incarnation: framing.incarnation,
             sync: framing.sync_millis,
             ..view.me.header(Party::of(to), self.journal.entry_count())
@@ -248,15 +230,13 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         &self,
         to: Id,
         frame: Result<Vec<u8>, WireError>,
-        socket: Socket,
+        ticket: Option<Ticket>,
         counters: &Counters,
     ) {
         let deliver = |frame: Vec<u8>| {
-            self.local_clients.send(to, &frame).unwrap_or_else(|| match socket {
-                Socket::Listening => self.transport.ask(to, &frame),
-                Socket::OfProbe => self.transport.probe(to, &frame),
-                Socket::Any(None) => self.transport.send(to, &frame),
-                Socket::Any(Some(ticket)) => self.transport.send_with_ticket(to, &frame, ticket),
+            self.local.answer(to, &frame).unwrap_or_else(|| match ticket {
+                None => self.transport.send(to, &frame),
+                Some(ticket) => self.transport.send_with_ticket(to, &frame, ticket),
             })
         };
         match frame.map(deliver) {
@@ -305,17 +285,11 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         self.transport.round_trip(to)
     }
 
-    pub(super) fn readable_traffic(&self) -> Option<String> {
-        self.transport.readable_traffic()
-    }
-
-    pub(super) fn set_versions(&self, in_use: u8, newest: u8) {
-        self.transport.set_versions(in_use, newest);
-    }
-
-    /// Returns the size of the largest datagram that the role sends.
-    pub(super) fn max_datagram(&self) -> usize {
-        self.network.datagram
+    /// See [`Transport::on_call`].
+    pub(super) fn on_call(&mut self, role: Party, from: SocketAddr) {
+        if !local::is_local(from) && self.callers.insert(role, from) != Some(from) {
+            self.transport.on_call(role, from);
+        }
     }
 
     /// Returns the socket's settings and statistics, which are at most [`NETWORK_CACHE_TIME`] old.

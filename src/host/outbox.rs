@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stateright::actor::{self, Id};
-use synod_paxos::{Command, CommandRef, Invariants, Message, Record, Storage, Timer, holds};
+use synod_paxos::{
+    Command, CommandRef, Instance, Invariants, Message, Record, Storage, Timer, holds,
+};
 
 use super::handshake::Handshake;
 use super::view::View;
@@ -56,9 +58,6 @@ pub enum Parcel {
     /// member runs at another address than the member.
     Refusal(Id, Handshake),
     Gossip(GossipMessage),
-    /// A gossip message that tests whether Paxos messages would reach an address. It is sent from the socket that Paxos
-    /// messages use.
-    Probe(GossipMessage),
     Notice(Party, Notice),
     Transfer(Transfer),
 }
@@ -66,8 +65,21 @@ pub enum Parcel {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum To {
     Id(Id),
-    /// The source address of a received datagram, for answers to senders that are not in the membership.
-    Address(SocketAddr),
+    /// For answers to senders that are not in the membership.
+    Origin(Origin),
+}
+
+/// Where a frame has come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Origin {
+    pub address: SocketAddr,
+    pub channel: u16,
+}
+
+impl From<SocketAddr> for Origin {
+    fn from(address: SocketAddr) -> Self {
+        Origin { address, channel: 0 }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +93,7 @@ pub enum TimerOrder {
     Cancel,
 }
 
-/// Counters for the metrics that cannot be added to [`Counters`], because that type's format must stay compatible.
+/// Counters of a leader's clients, for the metrics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tally {
     /// How often a client's requests were dropped because the client had used up its fair share of the leader's
@@ -106,6 +118,8 @@ pub struct Outbox {
     pub receipts: Vec<(Id, Receipt)>,
     /// True if messages that are being delayed for batching must be sent now, together with the queued ones.
     pub is_urgent: bool,
+    /// The position at which the followers are asked for a digest.
+    pub digest_at: Option<Instance>,
     pub parcels: Vec<(To, Parcel)>,
     /// The latest instruction for each timer. If a timer is set several times before the outbox is emptied, only the
     /// last one counts.
@@ -153,8 +167,8 @@ impl Outbox {
         self.parcels.push((To::Id(to), parcel));
     }
 
-    pub fn answer(&mut self, to: SocketAddr, parcel: Parcel) {
-        self.parcels.push((To::Address(to), parcel));
+    pub fn answer(&mut self, to: impl Into<Origin>, parcel: Parcel) {
+        self.parcels.push((To::Origin(to.into()), parcel));
     }
 
     /// Counts and logs a received message that is dropped because its sender is not allowed to send it now.

@@ -57,7 +57,7 @@ pub struct PreparedServices {
     pub replication: Replication,
     /// The services that only a leader has; `None` for an acceptor.
     pub leader: Option<LeaderServices>,
-    /// Connects a leader to the clients in its own process.
+    /// Connects the role to the rest of its member, and to the clients in its process.
     pub local_link: Arc<LocalLink>,
     /// Wakes the threads that wait for this role to be admitted: allowed to take part in the protocol, once it has passed
     /// the check in `admission`.

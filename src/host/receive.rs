@@ -2,18 +2,16 @@
 //! them.
 
 use stateright::actor::Id;
-use synod_paxos::limits::MAX_COMMAND;
-use synod_paxos::pieces::Piece;
 use synod_paxos::{CommandRef, Message};
 
 use super::Host;
 use super::actor::HostedActor;
 use super::clients::Sender;
 use super::inbound::{Arrival, Content};
-use super::outbox::Input;
+use super::outbox::{Input, Origin};
 use super::services::Services;
 use super::stop::Stop;
-use crate::membership::EVEN_STRIDES_VERSION;
+use super::view::View;
 use crate::membership::party::Party;
 use crate::net::udp::Transport;
 use crate::status::Report;
@@ -33,19 +31,22 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let Some(arrival) = self.inbound.receive(datagram, id_of, view, out) else { return Ok(()) };
         let Arrival { header, src, is_behind, content } = arrival;
         let from = header.from;
+        let origin = Origin { address: datagram.from, channel: header.channel };
         if is_behind {
-            self.services.send_membership(datagram.from, view, out);
+            self.services.send_membership(origin, view, out);
+        }
+        if is_of_peer(from, &content, view) {
+            self.outbound.on_call(from, datagram.from);
         }
         let client = Sender { id: src, quota: datagram.quota.as_ref(), timeout: header.timeout() };
         match content {
-            Content::Assembled(frame) => self.receive(&frame)?,
             Content::Requests(requests) => self.on_frame_of_requests(client, datagram, &requests),
             Content::Messages(messages) => self.on_messages(&header, src, datagram, messages),
             Content::References(references) => {
                 self.on_references(&header, src, datagram, references);
             }
             Content::StatusRequest(request) => self.on_status_request(src, request),
-            Content::Report(Report::SlowDisk) => self.latency.on_announcement(&header, view),
+            Content::Report(Report::SlowDisk) => self.latency.on_header(&header, view),
             Content::Report(report) if !matches!(from, Party::Leader(_)) => {
                 out.reject(from, &report)
             }
@@ -59,7 +60,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             Content::Transfer(transfer) => {
                 self.services.on_transfer(&header, src, transfer, &self.underway, view, out);
             }
-            Content::Gossip(gossip) => self.on_gossip(datagram, from, &gossip)?,
+            Content::Gossip(gossip) => self.on_gossip(origin, from, &gossip)?,
             Content::Handshake(handshake) => {
                 self.services.on_handshake(datagram.from, &header, &handshake, view, out)?;
             }
@@ -71,7 +72,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
     fn on_gossip(
         &mut self,
-        datagram: &Datagram,
+        origin: Origin,
         from: Party,
         gossip: &GossipMessage,
     ) -> Result<(), Stop> {
@@ -80,7 +81,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
         let view = self.core.view();
         let out = &mut self.outbox;
-        self.services.on_gossip(datagram.from, from, gossip, &self.silence, view, out);
+        self.services.on_gossip(origin, from, gossip, &self.silence, view, out);
         Ok(())
     }
 
@@ -192,8 +193,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             }
             return;
         }
-        let max_datagram = self.outbound.max_datagram();
-        self.wide_clients.on_frame(src, datagram.bytes.len(), requests.len(), max_datagram);
+        self.wide_clients.on_frame(src, datagram.bytes.len(), requests.len());
         self.on_requests(client, requests);
     }
 
@@ -233,12 +233,6 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 return;
             }
         }
-        // A leader of an earlier version would apply a piece with a longer stride as a command, and so diverge.
-        if view.membership().version < EVEN_STRIDES_VERSION && requests.iter().any(has_long_stride)
-        {
-            self.outbox.reject(Party::Client, &first.id);
-            return;
-        }
         let allowed = Services::apply_quota(src, requests, quota, view, &mut self.outbox);
         if allowed.is_empty() {
             return;
@@ -251,6 +245,15 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     }
 }
 
-fn has_long_stride(request: &CommandRef<'_>) -> bool {
-    Piece::decode(request.payload).is_some_and(|piece| piece.bytes.len() > MAX_COMMAND)
+/// Returns true if a frame has come from the role of this cluster that its header names.
+fn is_of_peer(from: Party, content: &Content<'_>, view: View<'_>) -> bool {
+    match content {
+        _ if from == Party::Client => false,
+        Content::Foreign(_) | Content::Notice(_) => false,
+        // A role that waits to be added only guesses its place.
+        Content::Gossip(gossip) => {
+            view.membership().role(&gossip.role, gossip.disk).is_some_and(|role| role.party == from)
+        }
+        _ => view.has_role(from),
+    }
 }

@@ -24,7 +24,7 @@ use super::divergence::Divergence;
 use super::gossip::Gossip;
 use super::handshake::Handshake;
 use super::late_heartbeats::LateHeartbeats;
-use super::outbox::{Input, Outbox, Parcel};
+use super::outbox::{Input, Origin, Outbox, Parcel};
 use super::prepared::{LeaderServices, PreparedServices};
 use super::replication::Replication;
 use super::reporter::Reporter;
@@ -304,7 +304,7 @@ impl Services {
     }
 
     /// Sends the current membership to a client whose own copy is out of date.
-    pub(super) fn send_membership(&self, client: SocketAddr, view: View<'_>, out: &mut Outbox) {
+    pub(super) fn send_membership(&self, client: Origin, view: View<'_>, out: &mut Outbox) {
         if let Some(gossip) = &self.gossip {
             gossip.update_client(client, view, out);
         }
@@ -312,7 +312,7 @@ impl Services {
 
     pub(super) fn on_gossip(
         &mut self,
-        address: SocketAddr,
+        origin: Origin,
         from: Party,
         message: &GossipMessage,
         silence: &Silence,
@@ -320,7 +320,7 @@ impl Services {
         out: &mut Outbox,
     ) {
         if let Some(gossip) = &mut self.gossip {
-            gossip.hear(address, from, message, || silence.silent(view.now), view, out);
+            gossip.hear(origin, from, message, || silence.silent(view.now), view, out);
         }
     }
 
@@ -567,9 +567,8 @@ impl Services {
         self.late_heartbeats.route(view, out);
         self.replication.route(underway, view, out);
         if let Some(leader) = &mut self.leader {
-            leader.snapshots.pace_fetch(underway);
             leader.snapshots.route(view, out);
-            leader.answers.on_sending(&out.messages, underway);
+            leader.answers.on_sending(&out.messages);
             leader.relays.route(view, out);
         }
     }

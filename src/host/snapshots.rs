@@ -279,16 +279,6 @@ impl Snapshots {
         }
     }
 
-    /// Lets the fetch of a snapshot request further pieces of the file before the earlier ones have arrived, if the
-    /// pieces come over QUIC.
-    pub fn pace_fetch(&mut self, underway: &Underway) {
-        if let Some(fetch) = self.snapshotter.fetch_mut()
-            && underway.is_by_quic(fetch.from())
-        {
-            fetch.on_quic();
-        }
-    }
-
     /// Takes each snapshot message out of the outbox and sends a substitute, because a snapshot is too large for a
     /// message.
     ///

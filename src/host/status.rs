@@ -11,9 +11,7 @@ use super::actor::HostedActor;
 use super::keep_alive::LastStatus;
 use super::outbox::Parcel;
 use crate::net::udp::Transport;
-use crate::status::{
-    HealthState, Noticed, Report, RoleFinding, RoleStatus, Status, StatusRequest, Versions, topic,
-};
+use crate::status::{Noticed, Report, RoleFinding, RoleStatus, Status, StatusRequest, Versions};
 use crate::storage::journal::Journal;
 
 /// How old the keep-alive's copy of the status may get before it is renewed. The keep-alive is a thread that answers
@@ -27,15 +25,13 @@ pub(super) type Published = ((Discriminant<Stance>, Ballot), Instant);
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     pub(super) fn on_status_request(&mut self, from: Id, request: StatusRequest) {
         match request {
-            StatusRequest::OF_PROBE => {}
             StatusRequest::Status => {
                 let status = self.status();
                 self.outbox.send(from, Parcel::Report(Report::Status(Box::new(status))));
             }
             StatusRequest::Noticed => {
-                for report in self.noticed().reports() {
-                    self.outbox.send(from, Parcel::Report(report));
-                }
+                let noticed = self.noticed();
+                self.outbox.send(from, Parcel::Report(Report::Noticed(noticed)));
             }
             _ => self.services.on_status_request(from, request, self.core.view(), &mut self.outbox),
         }
@@ -76,12 +72,6 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let view = self.core.view();
         let mut noticed = self.telemetry.noticed(&self.latency, &self.silence, view);
         noticed.findings.extend(findings_of_services);
-        if view.leader().is_some()
-            && let Some(words) = self.outbound.readable_traffic()
-        {
-            let state = HealthState::Healthy;
-            noticed.findings.push(RoleFinding::new(topic::ENCRYPTION, "readable", state, words));
-        }
         noticed.refused = self.services.refused_peers();
         noticed.concerns = self.services.concerns(view);
         noticed
@@ -106,7 +96,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             self.telemetry.check_progress(transferred, &findings, &self.silence, view);
         }
         let network = || self.outbound.network(view.now);
-        self.telemetry.check_drops(network, &self.outbox.counters, view);
+        self.telemetry.check_drops(network, view);
         if is_reading_due {
             let noticed = self.noticed_with(findings);
             let journal = self.outbound.journal_stats(view.now);

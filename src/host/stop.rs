@@ -4,7 +4,7 @@ use std::io;
 
 use synod_paxos::Outdated;
 
-use crate::compat::HostError;
+use crate::host::error::HostError;
 
 /// The reason why a host must stop. The error messages are in the public [`HostError`], to which this is converted.
 #[derive(Debug)]
@@ -41,8 +41,8 @@ impl From<Stop> for HostError {
                 "the state machine has failed: {words}"
             ))),
             Stop::Broken(words) => HostError::Broken(words),
-            Stop::OldMachine(outdated) => HostError::outdated(outdated.to_string()),
-            Stop::OldProtocol { version, speaks } => HostError::outdated(format!(
+            Stop::OldMachine(outdated) => HostError::Outdated(outdated.to_string()),
+            Stop::OldProtocol { version, speaks } => HostError::Outdated(format!(
                 "the cluster speaks version {version} of the protocol, and this program speaks up to {speaks}: start \
                  the newer program"
             )),

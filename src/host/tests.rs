@@ -1,6 +1,7 @@
 //! Tests each service by itself, beside a real leader, but without a host, a journal or a network.
 
 use std::assert_matches;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,6 @@ use super::clients::{Clients, Sender};
 use super::core::Core;
 use super::divergence::Divergence;
 use super::gossip::Gossip;
-use super::inbound::Inbound;
 use super::outbox::{Input, Outbox, Parcel, TimerOrder};
 use super::replication::Replication;
 use super::snapshots::Snapshots;
@@ -24,6 +24,7 @@ use super::view::{Soundness, View};
 use crate::config::ClusterConfig;
 use crate::fixtures::common::environment;
 use crate::fixtures::machines::{Sum, Touchy};
+use crate::host::outbox::Origin;
 use crate::membership::party::Party;
 use crate::membership::{MemberRole, Membership};
 use crate::model::simulation::cluster::disk::Disk;
@@ -31,14 +32,12 @@ use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::status::{BacklogReport, Panics, Report, StatusRequest, Versions};
 use crate::storage::recording::Recorder;
 use crate::storage::snapshots::Transfer;
-use crate::wire::datagram::Datagram;
 use crate::wire::gossip::GossipMessage;
-use crate::wire::keys::Quota;
 use crate::wire::me::Me;
-use crate::wire::trial::Trial;
-use crate::wire::{encode_one, fragments};
 
 const BALLOT: Ballot = Ballot { round: 1, leader: LeaderId(0) };
+const ORIGIN: Origin =
+    Origin { address: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9), channel: 0 };
 const PEERS: [Party; 2] = [Party::Leader(LeaderId(1)), Party::Leader(LeaderId(2))];
 
 /// The first of three leaders. Its acceptors vote as soon as they are asked.
@@ -153,26 +152,6 @@ fn the_read_of_a_client_passes_although_those_of_members_fill_the_window() {
     let sender = Sender { id: client(), quota: None, timeout: None };
     let (at_once, later) = Clients::default().split(sender, &requests, bench.core.view());
     assert_eq!((at_once.len(), later.len()), (1, 1));
-}
-
-#[test]
-fn the_fragments_under_a_former_quota_are_given_up() {
-    let mut bench = Bench::follower(Sum::<1>::default());
-    let mut inbound = Inbound::default();
-    let header = Me::new(Party::Client, bench.core.me.cluster().clone().into())
-        .header(bench.core.me.party(), 0);
-    let request = Message::Request(Command { payload: [7; 2000].into(), ..command(1) });
-    let parts = fragments::cut(&encode_one(header, &request).unwrap(), 1000).unwrap();
-    for (bytes, given_up) in [(1, 0), (2, 1), (3, 1)] {
-        let quota = Some(Arc::new(Quota { prefix: "own/".to_owned(), bytes }));
-        let first = Datagram::new("10.0.0.1:1".parse().unwrap(), parts[0].clone());
-        let first = Datagram { quota, ..first };
-        let out = bench.call(|view, out| {
-            assert!(inbound.receive(&first, |_| client(), view, out).is_none());
-        });
-        assert_eq!(out.counters.incomplete.get(), given_up);
-        bench.pass(2 * fragments::LONGEST.as_millis() as u64);
-    }
 }
 
 #[test]
@@ -404,8 +383,7 @@ fn hear_version(
 ) -> Vec<Input<'static>> {
     let (name, disk, reached) = (role.name(), role.disk, Some(0));
     let told = GossipMessage { role: name, disk, speaks, reached, ..Default::default() };
-    let address = ([10, 0, 0, 1], 9).into();
-    let out = bench.call(|view, out| gossip.hear(address, role.party, &told, Vec::new, view, out));
+    let out = bench.call(|view, out| gossip.hear(ORIGIN, role.party, &told, Vec::new, view, out));
     out.inputs.into()
 }
 
@@ -454,37 +432,12 @@ fn gossip_refuses_a_change_that_names_another_version() {
     let mut gossip = Gossip::new(Box::new(Disk::default()), DiskId::FOUNDER, bench.core.view().now);
     let is_submitted = |version| {
         let close = Membership { version, ..members.draft() }.close().unwrap();
-        let (told, address) =
-            (GossipMessage { close, ..Default::default() }, ([127, 0, 0, 1], 9).into());
+        let told = GossipMessage { close, ..Default::default() };
         let out =
-            bench.call(|view, out| gossip.hear(address, Party::Client, &told, Vec::new, view, out));
+            bench.call(|view, out| gossip.hear(ORIGIN, Party::Client, &told, Vec::new, view, out));
         !out.inputs.is_empty()
     };
     assert_eq!([members.version + 1, members.version].map(is_submitted), [false, true]);
-}
-
-#[test]
-fn gossip_refuses_a_change_in_which_a_tool_of_0_1_2_has_lost_a_learner() {
-    let mut bench = Bench::primary(Sum::<1>::default());
-    let mut members = bench.core.me.membership().clone();
-    members.roles.iter_mut().for_each(|role| role.is_learner = role.party == PEERS[1]);
-    bench.core.me = bench.core.me.clone().with_members(bench.core.me.party(), members.clone());
-    let mut gossip = Gossip::new(Box::new(Disk::default()), DiskId::FOUNDER, bench.core.view().now);
-    let mut is_submitted = |trial: Option<Trial>, change: fn(&mut MemberRole)| {
-        let mut draft = members.draft();
-        draft.roles.iter_mut().for_each(change);
-        let told = GossipMessage { close: draft.close().unwrap(), trial, ..Default::default() };
-        let address = ([127, 0, 0, 1], 9).into();
-        let out =
-            bench.call(|view, out| gossip.hear(address, Party::Client, &told, Vec::new, view, out));
-        !out.inputs.is_empty()
-    };
-    let promote = |role: &mut MemberRole| role.is_learner = false;
-    let remove = |role: &mut MemberRole| role.is_leaving = std::mem::take(&mut role.is_learner);
-    assert!(!is_submitted(None, promote));
-    assert!(is_submitted(None, remove), "an older tool may remove the only learner");
-    let trial = Trial::Ask { number: 1, addresses: Vec::new() };
-    assert!(is_submitted(Some(trial), promote), "a tool of 0.1.3 means what it says");
 }
 
 const HEARTBEAT: Duration = Duration::from_millis(30);

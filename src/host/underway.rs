@@ -7,8 +7,6 @@
 //! To Paxos, a dropped repetition is just a lost message. The transport gives up on what it cannot deliver, so nothing stays
 //! under way for long. A message that is repeated often enough is therefore sent again in the end.
 //!
-//! Plain datagrams are never under way: they are sent at once, or lost.
-//!
 //! An **instance** is a position in the log. It is **chosen** once a quorum of acceptors has voted for its entry. An
 //! **epoch** is a version of the membership. The **primary** is the elected leader. A **commit** is one call of
 //! `Host::commit`, which saves and sends all that is in the outbox.
@@ -80,7 +78,7 @@ struct Shipment {
     expires: Option<Instant>,
 }
 
-/// The state for one peer that is reached by QUIC.
+/// The state for one peer.
 #[derive(Debug, Default)]
 struct Route {
     round_trip: Duration,
@@ -188,7 +186,7 @@ impl NetworkDelay {
 
 #[derive(Debug, Default)]
 pub struct Underway {
-    /// Has no entry for a peer that gets plain datagrams. Empty on an acceptor, which sends no log entries.
+    /// Empty on an acceptor, which sends no log entries.
     routes: BTreeMap<Id, Route>,
     quorum_round_trip: Duration,
     refresh_at: Option<Instant>,
@@ -197,8 +195,7 @@ pub struct Underway {
 }
 
 impl Underway {
-    /// Updates the round-trip times, and forgets the shipments that have expired. `round_trip` returns `None` for a peer
-    /// that gets plain datagrams.
+    /// Updates the round-trip times, and forgets the shipments that have expired.
     #[inline]
     pub(super) fn update(&mut self, round_trip: impl Fn(Id) -> Option<Duration>, view: View<'_>) {
         if self.refresh_at <= Some(view.now) && view.leader().is_some() {
@@ -239,10 +236,6 @@ impl Underway {
         let (phase1, phase2) = membership.sizes();
         let slowest_needed = round_trips.get(phase1.max(phase2).saturating_sub(1));
         self.quorum_round_trip = slowest_needed.copied().unwrap_or_default();
-    }
-
-    pub(super) fn is_by_quic(&self, to: Id) -> bool {
-        self.routes.contains_key(&to)
     }
 
     /// Returns true if the piece at this offset of the snapshot that ends at `until` is under way to `to`.

@@ -1,8 +1,7 @@
 //! Chooses the size of the frames (packets of messages) that answer a client.
 //!
-//! A [wide](Width) frame spans several datagrams, and a narrow frame fits into one. A wide frame saves system calls,
-//! but is lost if any of its datagrams is lost. Only a client notices such losses, and it then sends narrow frames. So
-//! a leader answers in the width that the client used last.
+//! A [wide](Width) frame saves system calls, and takes a stream. Only a connection that has carried one has room for many
+//! streams. So a leader answers in the width that the client used last.
 
 use stateright::actor::Id;
 use synod_paxos::Invariants;
@@ -26,17 +25,11 @@ impl WideClients {
 
     /// Records whether a client has packed several requests into a frame that spans several datagrams. If so, its
     /// replies are packed in the same way.
-    pub(super) fn on_frame(
-        &mut self,
-        client: Id,
-        bytes: usize,
-        requests: usize,
-        max_datagram: usize,
-    ) {
+    pub(super) fn on_frame(&mut self, client: Id, bytes: usize, requests: usize) {
         self.0.remove(&client);
         // Count only a client that has chosen to pack several requests into more than one datagram. With a single
         // large request, the client had no choice.
-        if requests > 1 && bytes > Width::Narrow.bytes(max_datagram) {
+        if requests > 1 && bytes > Width::Narrow.bytes() {
             self.0.push_evicting(client);
         }
     }

@@ -6,15 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
 
-use crate::config::resolver::place;
-use crate::config::{Address, ClusterConfig};
+use crate::config::ClusterConfig;
+use crate::config::resolver::Resolver;
 use crate::env::bell::Bell;
 use crate::host::gossip::Observer;
 use crate::membership::Membership;
 use crate::membership::party::Party;
-use crate::net::udp::Udp;
 use crate::system::files::free_bytes;
-use crate::wire::me::Me;
 use crate::wire::trial::Room;
 
 /// The number of events that wait for a slow listener. Beyond it, the oldest event is dropped.
@@ -149,7 +147,7 @@ pub(super) struct Announcer {
     folder: PathBuf,
     /// The largest store that the member's memory allows, whatever the configuration says.
     memory: u64,
-    socket: Weak<Udp>,
+    resolver: Resolver,
     last: Event,
     news: News,
     /// True for the one role of a member whose events the listeners get.
@@ -161,7 +159,7 @@ impl Announcer {
         config: &ClusterConfig,
         (role, folder): (String, PathBuf),
         memory: u64,
-        socket: &Arc<Udp>,
+        resolver: Resolver,
         news: &News,
         publishes: bool,
     ) -> Self {
@@ -170,16 +168,10 @@ impl Announcer {
             role,
             folder,
             memory,
-            socket: Arc::downgrade(socket),
+            resolver,
             last: Event::default(),
             news: news.clone(),
             publishes,
-        }
-    }
-
-    fn place(&self, book: &[(Party, Address)]) {
-        if let Some(socket) = self.socket.upgrade() {
-            place(&socket, &Me::new(Party::Client, Arc::new(self.config.identity())), book);
         }
     }
 
@@ -202,7 +194,7 @@ impl Drop for Announcer {
 impl Observer for Announcer {
     fn on_members(&mut self, membership: &Membership) -> Vec<Party> {
         let (book, seeds) = self.config.address_book(membership);
-        self.place(&book);
+        self.resolver.place(&book);
         let own = membership.active().find(|listed| listed.name() == self.role);
         if let Some((_, words)) = own.and_then(|listed| self.config.overruled(listed)) {
             tracing::warn!(event = "epoch", role = self.role, "{words}");
@@ -218,10 +210,8 @@ impl Observer for Announcer {
     fn on_trial(&mut self, membership: &Membership, addresses: &[String]) -> Vec<Party> {
         let (book, tried) = self.config.trial_book(membership, addresses);
         // A party keeps its address until its name has another, and the last trial's must prove nothing.
-        if let Some(socket) = self.socket.upgrade() {
-            socket.addresses().renew(|party| !tried.contains(&party));
-        }
-        self.place(&book);
+        self.resolver.book().renew(|party| !tried.contains(&party));
+        self.resolver.place(&book);
         tried
     }
 

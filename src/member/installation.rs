@@ -188,6 +188,7 @@ impl<'a> Installation<'a> {
         let name = self.name_of(machine)?;
         let peers = Peers::open(self.environment.look_at_folder(&path), &identity)
             .and_then(|peers| peers.with_machine(name))
+            .and_then(|mut peers| Ok(peers.upgrade().map(|()| peers)?))
             .map_err(|source| MemberError::Peers { path: path.clone(), source })?;
         let (disk, founding) = (journal.disk(), self.config.founding());
         if kind == RoleKind::Acceptor {
@@ -330,7 +331,7 @@ impl<'a> Installation<'a> {
         machine: &AnyStateMachine,
     ) -> Result<(SnapshotDir, Option<Stored>), StartError> {
         let snapshots = SnapshotDir::new(self.environment, path, &self.cluster, machine)
-            .of_program(self.config.settings().program);
+            .of_program(self.config.settings.program.clone());
         let last = if machine.has_applied().is_some() {
             snapshots.resume(machine)
         } else {
@@ -405,7 +406,7 @@ impl<'a> Installation<'a> {
 
     /// The member's role of this kind, with its index in the cluster.
     pub(crate) fn party(&self, kind: RoleKind) -> Party {
-        let given = kind.address(self.member).and_then(|address| address.place());
+        let given = self.member.place(kind);
         kind.party(given.map_or(self.place(kind), usize::from))
     }
 

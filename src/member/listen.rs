@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::error::MemberError;
 use crate::config::{Address, ClusterConfig, MemberConfig};
 use crate::membership::party::{ROLE_KINDS, RoleKind};
+use crate::net::local::LocalLink;
 use crate::net::udp::{Network, Udp};
 use crate::system::sockets;
 use crate::wire::keys::Keyring;
@@ -17,10 +18,13 @@ impl ClusterConfig {
         &self,
         member: &MemberConfig,
         keys: &Arc<Keyring>,
+        link: &Arc<LocalLink>,
     ) -> Result<Vec<Udp>, MemberError> {
         let bind = |kind: RoleKind, address| {
             let role = format!("{}/{}", member.name, kind.name());
-            Ok(self.bind(member, kind, address)?.with_keys(keys, Some(role)))
+            let mut socket = self.bind(member, kind, address)?.with_keys(keys, Some(role));
+            socket.set_local_link(link, member.local_address(address));
+            Ok(socket)
         };
         if let Some(address) = &member.acceptor
             && member.leader == member.acceptor
@@ -46,7 +50,7 @@ impl ClusterConfig {
         address: &Address,
     ) -> Result<Udp, MemberError> {
         let (own, others) = self.listens_at(member, address)?;
-        let socket = bind_first(own, &others, self.path())?;
+        let socket = bind_first(own, &others, self.max_packet())?;
         let Network { buffer, buffer_wanted, .. } = socket.network();
         if buffer < buffer_wanted {
             let (name, role) = (&member.name, kind.name());
@@ -64,7 +68,7 @@ impl ClusterConfig {
     }
 
     /// The address at which a role listens, and the other addresses of the same name. IPv4 addresses come first,
-    /// because clients of earlier versions contact members only at their IPv4 addresses.
+    /// because more peers reach them.
     fn listens_at(
         &self,
         member: &MemberConfig,

@@ -44,7 +44,7 @@ impl ClusterConfig {
         let (member, mut config) = (self.member(name)?, self.clone());
         if config.store_limit().is_none() && holding_panics(|| machine.expects_limit()) {
             let store = Some(self.memory_allows(member));
-            config.change_settings(|it| it.store = store);
+            config.settings.store = store;
         }
         Ok(config)
     }

@@ -179,7 +179,7 @@ fn of_role(probe: &Probe) -> Option<Vec<MetricSample>> {
         sample("synod_journal_bytes", "The size of the journal on disk", Gauge(reading.journal_bytes)),
         sample("synod_received", "Datagrams that were let in", Counter(counts.received)),
         sample("synod_sent", "Frames that were sent", Counter(counts.sent)),
-        sample("synod_keys_required", "0 if anybody is let in without a key", Gauge(keys.is_required.into())),
+        sample("synod_keys_required", "0 if anybody is let in without a key", Gauge((!keys.is_open).into())),
     ];
     if let Some(Ok(end)) = keys.expires.map(|end| end.duration_since(SystemTime::UNIX_EPOCH)) {
         all.push(sample("synod_key_expiry_timestamp_seconds", "When a key without a successor ends", Gauge(end.as_secs())));
@@ -191,11 +191,9 @@ fn of_role(probe: &Probe) -> Option<Vec<MetricSample>> {
         ("buffer", socket.network().dropped.unwrap_or_default()),
         ("flood", socket.dropped_of_floods()),
         ("unauthenticated", socket.unauthenticated.get()),
-        ("replayed", socket.replayed.get()),
         ("unconnected", socket.unconnected.get()),
         ("malformed", counts.malformed),
         ("foreign", counts.foreign),
-        ("incomplete", counts.incomplete),
         ("rejected", counts.rejected),
         ("unsent", counts.unsent),
     ];
@@ -227,7 +225,7 @@ fn of_links(socket: &Udp, others: &[(Party, String)]) -> Vec<MetricSample> {
             sample("synod_peer_sent_bytes", "Frames to another member, without QUIC's overhead", Counter(bytes.sent)),
             sample("synod_peer_received_bytes", "Frames from another member", Counter(bytes.received)),
         ];
-        if let Some(time) = party.id().and_then(|id| socket.measured_round_trip(id)) {
+        if let Some(time) = socket.measured_round_trip(*party) {
             samples.push(sample("synod_peer_round_trip_seconds", "QUIC's smoothed round trip", FloatGauge(time.as_secs_f64())));
         }
         let kind = if matches!(party, Party::Leader(_)) { RoleKind::Leader } else { RoleKind::Acceptor };

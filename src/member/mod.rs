@@ -36,20 +36,23 @@ use self::reader::Reader;
 use self::run::{Ended, Running, run};
 use crate::client::SharedClient;
 use crate::client::driver::ClientError;
-use crate::client::net::Net;
-use crate::compat::HostError;
+use crate::config::own_port::OwnPort;
+use crate::config::resolver::Resolver;
 use crate::config::{ClusterConfig, ConfigError, MemberConfig};
 use crate::env::panics::wrap_hook;
+use crate::env::threads::Native;
 use crate::env::{Environment, LONGEST};
+use crate::host::error::HostError;
 use crate::host::prepared::Prepared;
 use crate::host::readers::Desk;
 use crate::host::reporter::Reporter;
-use crate::membership::NEWEST_VERSION;
+use crate::membership::VERSION;
 use crate::membership::party::RoleKind;
 use crate::net::local::LocalLink;
 use crate::net::lossy::{Losses, Lossy};
 use crate::net::pump::End;
 use crate::net::pump::door::Door;
+use crate::net::udp::Udp;
 use crate::storage::journal::disk::Recovered;
 use crate::storage::recording::{self, Recorder};
 use crate::wire::keys::Keyring;
@@ -59,7 +62,7 @@ use crate::wire::me::Me;
 /// can go back to the old program, or repeat a change of members that the upgrade has interrupted. An experiment with a
 /// made-up version does not wait.
 fn upgrade_delay(speaks: u8) -> Duration {
-    if speaks == NEWEST_VERSION { Duration::from_secs(30) } else { Duration::ZERO }
+    if speaks == VERSION { Duration::from_secs(30) } else { Duration::ZERO }
 }
 
 /// A running member of a cluster. Each role of the member has its own journal and threads.
@@ -96,10 +99,20 @@ pub struct Member {
     reporter: Reporter,
     /// The folder with the journals.
     data: PathBuf,
-    /// What the member's own [clients](Member::client) need.
-    config: ClusterConfig,
-    keys: Arc<Keyring>,
-    local_link: Arc<LocalLink>,
+    /// It is dropped after the roles.
+    config: OwnConfig,
+}
+
+/// The configuration for the clients in a member's process. Once it is dropped, they no longer hold the member's socket.
+#[derive(Debug)]
+struct OwnConfig(ClusterConfig);
+
+impl Drop for OwnConfig {
+    fn drop(&mut self) {
+        if let Some(port) = &self.0.settings.own_port {
+            port.close();
+        }
+    }
 }
 
 /// A running role of a member.
@@ -111,6 +124,28 @@ pub struct RunningRole {
     pub recovered: Recovered,
     /// The threads of the role.
     pub running: Running,
+}
+
+impl RunningRole {
+    fn start(
+        kind: RoleKind,
+        PreparedRole { mut role, recovered }: PreparedRole,
+        socket: Arc<Udp>,
+        doors: Option<[Door<Native>; 2]>,
+        conditions: &Conditions,
+        environment: &Environment,
+    ) -> Result<Self, MemberError> {
+        role.recorder = conditions.recorder(environment, &role.me)?;
+        let (own, environment) = (Arc::clone(&socket), environment.clone());
+        let running = match &conditions.losses {
+            None => run(role, socket, own, doors, environment),
+            Some(losses) => {
+                let lossy = Arc::new(Lossy::new(own, Arc::clone(losses)));
+                run(role, socket, lossy, doors, environment)
+            }
+        };
+        Ok(RunningRole { kind, recovered, running: running.map_err(MemberError::Thread)? })
+    }
 }
 
 /// Options for the start of a member.
@@ -180,7 +215,7 @@ impl Member {
         machine: &AnyStateMachine,
         conditions: &Conditions,
     ) -> Result<Self, MemberError> {
-        Member::start_speaking(config, base, name, machine, conditions, NEWEST_VERSION)
+        Member::start_speaking(config, base, name, machine, conditions, VERSION)
     }
 
     /// Starts a member that speaks the protocol up to this version. Experiments make up a next version.
@@ -204,15 +239,23 @@ impl Member {
         let events = news.subscribe();
         let prepared = installation.prepare_all(machine, &conditions.without)?;
         // All sockets are open before any role starts, so that the roles receive each other's handshakes.
-        let sockets = config.bind_all(installation.member, &keys)?.into_iter().map(Arc::new);
+        let local_link = Arc::<LocalLink>::default();
+        let sockets =
+            config.bind_all(installation.member, &keys, &local_link)?.into_iter().map(Arc::new);
+        let mut own_config = config.clone();
+        own_config.settings.own_port = None;
         for ((kind, mut prepared), socket) in prepared.into_iter().zip(sockets) {
+            let own_port = || OwnPort::new(installation.member, &socket, &local_link);
+            own_config.settings.own_port.get_or_insert_with(own_port);
+            prepared.role.services.local_link = Arc::clone(&local_link);
             (prepared.role.me.speaks, prepared.role.services.bell) = (speaks, news.bell.clone());
             if let Some(gossip) = &mut prepared.role.services.gossip {
                 gossip.upgrade_delay = upgrade_delay(speaks);
                 let role = (format!("{name}/{}", kind.name()), installation.path(kind));
                 let memory = config.memory_allows(installation.member);
+                let resolver = Resolver::of(&socket, installation.member.local_addresses());
                 let announcer =
-                    Announcer::new(config, role, memory, &socket, &news, roles.is_empty());
+                    Announcer::new(config, role, memory, resolver, &news, roles.is_empty());
                 gossip.observer = Some(Box::new(announcer));
             }
             roles.push((kind, prepared, socket));
@@ -224,21 +267,9 @@ impl Member {
         let desk =
             first.and_then(|services| Some(Arc::clone(&services.leader.as_ref()?.readers.desk)));
         let reporter = first.map(|services| services.reporter.clone()).unwrap_or_default();
-        let local_link = first.map(|services| Arc::clone(&services.local_link)).unwrap_or_default();
         let mut doors = (roles.len() > 1).then(Door::pairs).into_iter().flatten();
         let play = |(kind, prepared, socket)| {
-            let PreparedRole { mut role, recovered } = prepared;
-            role.recorder = conditions.recorder(&environment, &role.me)?;
-            let (own, environment) = (Arc::clone(&socket), environment.clone());
-            let running = match &conditions.losses {
-                None => run(role, socket, own, doors.next(), environment),
-                Some(losses) => {
-                    let lossy = Arc::new(Lossy::new(own, Arc::clone(losses)));
-                    run(role, socket, lossy, doors.next(), environment)
-                }
-            };
-            let running = running.map_err(MemberError::Thread)?;
-            Ok(RunningRole { kind, recovered, running })
+            RunningRole::start(kind, prepared, socket, doors.next(), conditions, &environment)
         };
         let roles = roles.into_iter().map(play).collect::<Result<Vec<_>, MemberError>>()?;
         watchdog::start(name, &roles).map_err(MemberError::Thread)?;
@@ -250,9 +281,7 @@ impl Member {
             desk,
             reporter,
             data: base.join(&installation.member.data),
-            config: config.clone(),
-            keys,
-            local_link,
+            config: OwnConfig(own_config),
         })
     }
 
@@ -287,8 +316,8 @@ impl Member {
         async move { bell.until(next).await }
     }
 
-    /// Creates a client that reaches this member in memory, and the other members through a socket with this member's
-    /// key. So while this member is primary, requests and answers need no datagram.
+    /// Creates a client that reaches this member in memory, and the others by its connections. So it needs no port and no
+    /// key of its own, and while this member is primary, no datagram.
     ///
     /// In all else it is like [`SharedClient::new`]: it finds the primary, a command is applied at most once, and it
     /// keeps working after this member has stopped. Each call starts a thread, so clone the client to share it.
@@ -302,8 +331,13 @@ impl Member {
     /// # }
     /// ```
     pub fn client(&self) -> Result<SharedClient, ClientError> {
-        let net = Net::of_member(&self.config, &self.keys, Arc::clone(&self.local_link))?;
-        SharedClient::over(Arc::new(net), &self.config)
+        SharedClient::new(self.config())
+    }
+
+    /// Returns the configuration with which this member has started. Whatever is given it, such as a [`Change`](crate::Change)
+    /// or a [`StatusClient`](crate::StatusClient), reaches the members as a [`client`](Self::client) does.
+    pub fn config(&self) -> &ClusterConfig {
+        &self.config.0
     }
 
     /// Lets the program look at this member's state machine. `V` is the type of the [`StateMachine`](crate::StateMachine)
@@ -414,10 +448,10 @@ fn invalid(error: ConfigError) -> MemberError {
 }
 
 fn warn_if_open(name: &str, keys: &Keyring) {
-    if !keys.read().is_required {
+    if keys.read().is_open {
         tracing::warn!(
             event = "keys",
-            "{name} runs without keys: whoever can listen to the network can write. See `synod auth init`"
+            "{name} runs without keys: whoever knows the cluster's id can read and write. See `synod auth init`"
         );
     }
 }
@@ -468,53 +502,5 @@ impl ClusterConfig {
             let known = self.members.iter().map(|member| &*member.name);
             MemberError::Unknown(unknown("member", name, known))
         })
-    }
-
-    /// Creates the journals of a member.
-    #[deprecated(note = "call `Member::create`")]
-    pub fn create_journals(&self, base: &Path, name: &str) -> Result<(), MemberError> {
-        Member::create(self, base, name)
-    }
-
-    /// Starts a member. The member runs until the returned roles are dropped.
-    #[deprecated(note = "call `Member::start`")]
-    pub fn start(
-        &self,
-        base: &Path,
-        name: &str,
-        machine: &AnyStateMachine,
-    ) -> Result<Vec<RunningRole>, MemberError> {
-        Ok(Member::start(self, base, name, machine)?.roles)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::assert_matches;
-    use std::net::UdpSocket;
-
-    use synod_machine::Machine;
-    use synod_paxos::Outcome;
-
-    use super::*;
-    use crate::client::Client;
-    use crate::fixtures::common::Temporary;
-    use crate::membership::party::ROLE_KINDS;
-
-    /// Programs written for earlier versions can still start members with methods of the configuration.
-    #[test]
-    #[allow(deprecated)]
-    fn a_member_starts_by_the_calls_of_earlier_versions() {
-        let free = [0; 2].map(|_| UdpSocket::bind("127.0.0.1:0").unwrap());
-        let mut ports = free.each_ref().map(|it| it.local_addr().unwrap().port()).into_iter();
-        drop(free);
-        let file = ClusterConfig::sample_at("earlier", 1, || ports.next().unwrap()).unwrap();
-        let config: ClusterConfig = file.parse().unwrap();
-        let base = Temporary::new("earlier");
-        config.create_journals(&base, "n1").unwrap();
-        let roles = config.start(&base, "n1", &Machine::Ledger.start()).unwrap();
-        assert_eq!(roles.iter().map(|role| role.kind).collect::<Vec<_>>(), ROLE_KINDS);
-        let outcome = Client::new(&config).unwrap().propose(b"command", Duration::from_secs(20));
-        assert_matches!(outcome, Ok(Outcome::Done(_)));
     }
 }

@@ -70,8 +70,7 @@ impl<V> Reader<V> {
     }
 
     /// A state with all commands that were done before this call: the look is linearizable. It needs a round trip to the
-    /// primary, and one from there to a quorum, but no disk. It waits for as long as there is no quorum, or the primary
-    /// runs a version before 0.1.3.
+    /// primary, and one from there to a quorum, but no disk. It waits for as long as there is no quorum.
     pub fn current(&self) -> Look<V> {
         self.look(Wanted::Current)
     }

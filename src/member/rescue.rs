@@ -251,7 +251,7 @@ impl Rescued {
     /// The identity for a file with this state, which names the state machine too.
     pub(crate) fn identity(&self, config: &ClusterConfig) -> ClusterIdentity {
         let cluster = config.identity();
-        let program = config.settings().program;
+        let program = config.settings.program.clone();
         let program = program.as_deref().map(String::as_str);
         Origin::of(&cluster, &self.snapshot.machine, program).added_to(&cluster)
     }
@@ -280,7 +280,7 @@ impl OwnDisk {
 impl Member {
     /// Lets the program read this member's disk while the cluster has no quorum.
     pub fn own_disk(&self) -> OwnDisk {
-        let mut config = self.config.clone();
+        let mut config = self.config.0.clone();
         for member in config.members.iter_mut().filter(|member| member.name == self.name) {
             member.data.clone_from(&self.data);
         }

@@ -12,7 +12,6 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use synod_paxos::State;
 use synod_paxos::limits::MAX_DATAGRAM;
 
-use crate::compat::HostError;
 use crate::env::Environment;
 use crate::env::bell::Bell;
 use crate::env::counters::Counters;
@@ -21,6 +20,7 @@ use crate::env::threads::Native;
 use crate::host::Host;
 use crate::host::actor::HostedActor;
 use crate::host::admission::Admission;
+use crate::host::error::HostError;
 use crate::host::keep_alive::KeepAlive;
 use crate::host::prepared::Prepared;
 use crate::host::stop::Stop;

@@ -12,10 +12,12 @@ use synod_paxos::{
 use crate::config::ClusterConfig;
 use crate::env::buggify::{Buggify, Site};
 use crate::membership::party::Party;
-use crate::wire::{HEADER, WIDE_DATAGRAMS};
 
-/// The maximum size of a frame with a batch that is sent again, in bytes. Stored recordings depend on it.
+// These numbers give the sizes of batches, in bytes. Stored recordings depend on them.
+const DATAGRAM: usize = 1232;
+const DATAGRAMS_PER_BLOCK: usize = 8;
 const RESENT_FRAME: usize = 8 * 1024;
+const FRAME_OVERHEAD: usize = 43;
 
 impl ClusterConfig {
     /// The founders of the cluster, in the form that the protocol uses.
@@ -51,10 +53,10 @@ impl ClusterConfig {
     ) -> Result<Role, MembersError> {
         let members = self.roster()?;
         let asks = AcceptorSet::all(MAX_ACCEPTORS);
-        // A batch is a message with the decrees of several instances. A batch may take several datagrams at first,
-        // which share a system call. If it must be sent again, each batch fits into one datagram.
-        let block = self.path().saturating_mul(WIDE_DATAGRAMS).min(MAX_COMMAND);
-        let run = self.path().min(RESENT_FRAME).saturating_sub(HEADER);
+        // A batch is a message with the decrees of several instances. If it must be sent again, it is smaller than at first.
+        let datagram = self.known_path().unwrap_or(DATAGRAM);
+        let block = datagram.saturating_mul(DATAGRAMS_PER_BLOCK).min(MAX_COMMAND);
+        let run = datagram.min(RESENT_FRAME).saturating_sub(FRAME_OVERHEAD);
         let setup = Setup::new(members, Limits { run, ..self.limits.clone() });
         let mut setup = Setup {
             store: self.store_limit().unwrap_or(u64::MAX),

@@ -22,15 +22,15 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use synod_paxos::{AcceptorId, LeaderId};
 
+use super::VERSION;
 use super::party::Party;
-use super::{NEWEST_VERSION, OLDEST_VERSION};
 use crate::env::{Random, SystemRandom};
 
 /// The random id of a cluster. The command `synod init` draws this id, so two clusters have different ids even if their
 /// names are equal.
 ///
 /// The last ten digits of a drawn id are not random. They name the version of the protocol with which the cluster
-/// begins, so all members agree on it, and older clients can still read the file. Any other id stands for version 7.
+/// begins, so all members agree on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u128);
 
@@ -40,7 +40,7 @@ const VERSION_MARK: u32 = u32::from_be_bytes(*b"syno");
 impl ClusterId {
     /// Draws a new random id from the operating system.
     pub fn draw() -> io::Result<Self> {
-        Ok(ClusterId(SystemRandom.unique()?).with_first_version(NEWEST_VERSION))
+        Ok(ClusterId(SystemRandom.unique()?).with_first_version(VERSION))
     }
 
     /// Derives an id from bytes that all founders have, for founders that cannot share a file. Clusters with the same id
@@ -60,7 +60,7 @@ impl ClusterId {
     /// The version of the protocol in epoch 0.
     pub(crate) fn first_version(self) -> u8 {
         let is_marked = (self.0 >> 8) as u32 == VERSION_MARK;
-        if is_marked { OLDEST_VERSION.max(self.0 as u8) } else { OLDEST_VERSION }
+        if is_marked { VERSION.max(self.0 as u8) } else { VERSION }
     }
 
     /// The first eight hexadecimal digits of the id, for display.
@@ -198,7 +198,7 @@ pub const MAX_IDENTITY: usize = 8 * 1024;
 
 /// The first words of an identity as text, before the version.
 pub(crate) const TITLE: &str = "synod cluster";
-pub(crate) const VERSION: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 
 impl ClusterIdentity {
     /// The digest of this identity, which journals and datagrams contain.
@@ -364,7 +364,7 @@ fn listed(members: &[Founder]) -> String {
 impl fmt::Display for ClusterIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ClusterIdentity { id, name, machine, lease, reply_bytes, quorums, .. } = self;
-        writeln!(f, "{TITLE} {VERSION}\nid {id}\nname {name}\nmachine {machine}\nlease {lease}")?;
+        writeln!(f, "{TITLE} {FORMAT}\nid {id}\nname {name}\nmachine {machine}\nlease {lease}")?;
         writeln!(f, "replies {reply_bytes}\nquorums {} {}", quorums.0, quorums.1)?;
         self.begins.iter().try_for_each(|begins| writeln!(f, "begins {begins}"))?;
         self.members.iter().try_for_each(|member| writeln!(f, "member {member}"))
@@ -386,7 +386,7 @@ impl FromStr for ClusterIdentity {
 
 fn parse(text: &str) -> Option<ClusterIdentity> {
     let mut lines = text.lines();
-    if text.len() > MAX_IDENTITY || lines.next()? != format!("{TITLE} {VERSION}") {
+    if text.len() > MAX_IDENTITY || lines.next()? != format!("{TITLE} {FORMAT}") {
         return None;
     }
     let mut value = |name: &str| lines.next()?.strip_prefix(name)?.strip_prefix(' ');
@@ -538,7 +538,9 @@ mod tests {
     fn ids_are_drawn_and_read_again() {
         let id = ClusterId::draw().unwrap();
         assert_ne!(id, ClusterId::draw().unwrap());
-        assert_eq!((id.first_version(), ClusterId(id.0 ^ 1 << 8).first_version()), (8, 7));
+        let later = id.with_first_version(VERSION + 1);
+        let ids = [id, id.with_first_version(8), later, ClusterId(later.0 ^ 1 << 8)];
+        assert_eq!(ids.map(ClusterId::first_version), [VERSION, VERSION, VERSION + 1, VERSION]);
         assert_eq!(id.to_string().parse(), Ok(id));
         for bad in ["", "12", "+0000000000000000000000000000001", &"g".repeat(32), &"1".repeat(33)]
         {

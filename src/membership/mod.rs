@@ -17,15 +17,9 @@ use synod_paxos::{DiskId, Epoch, LeaderId, Participant, Quorums, Roster};
 use self::identity::ClusterIdentity;
 use self::party::Party;
 
-/// The oldest version of the protocol between members that this program speaks. A cluster keeps the version of its
-/// epoch, so a later program must still speak this one, in frames and in files, until all members speak the next.
-pub const OLDEST_VERSION: u8 = 7;
-
-/// The newest version that this program speaks. New clusters begin with it.
-pub const NEWEST_VERSION: u8 = 8;
-
-/// The first version whose leaders understand [even strides](synod_paxos::pieces::Piece::even_stride).
-pub const EVEN_STRIDES_VERSION: u8 = 8;
+/// The version of the protocol that this program speaks. Each epoch names one, so that a later program can raise it once all
+/// members run that. Stored epochs may name an earlier one, which counts as this: its members cannot have taken part since.
+pub const VERSION: u8 = 9;
 
 /// One role of a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,8 +106,8 @@ impl Membership {
         let names: BTreeSet<String> =
             roles.iter().filter(|it| is_plain(it)).map(MemberRole::name).collect();
         let parties: BTreeSet<Party> = roles.iter().map(|role| role.party).collect();
-        let is_sound =
-            names.len() == roles.len() && parties.len() == roles.len() && version >= OLDEST_VERSION;
+        let is_sound = names.len() == roles.len() && parties.len() == roles.len();
+        let version = version.max(VERSION);
         let read = Membership { epoch: epoch.clone(), is_released, version, quorums, roles };
         (is_sound && read.participants(true) == leaders && read.participants(false) == acceptors)
             .then_some(read)

@@ -60,6 +60,23 @@ pub(crate) const PARTY: usize = 3;
 /// addresses have bit 63 set.
 const MEMBER: u64 = 1 << 62;
 
+/// The highest [channel](crate::net::local). The actor id of a client has its channel in the bits from 48 on.
+pub const MAX_CHANNEL: u16 = (1 << 14) - 1;
+const CHANNEL_SHIFT: u32 = 48;
+
+/// Returns the actor id of the client that has this channel at this address.
+pub fn on_channel(address: Id, channel: u16) -> Id {
+    id_of(number_of(address) | u64::from(channel & MAX_CHANNEL) << CHANNEL_SHIFT)
+}
+
+pub fn channel_of(id: Id) -> u16 {
+    (number_of(id) >> CHANNEL_SHIFT) as u16 & MAX_CHANNEL
+}
+
+pub fn without_channel(id: Id) -> Id {
+    id_of(number_of(id) & !(u64::from(MAX_CHANNEL) << CHANNEL_SHIFT))
+}
+
 impl Party {
     /// The actor id for a member's role, which is the same at every node. Returns `None` for clients, because their
     /// actor ids contain their addresses.

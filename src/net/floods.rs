@@ -196,8 +196,10 @@ impl Floods {
                 self.dropped_before
                     .fetch_add(dropped(&lane.socket).unwrap_or(0), Ordering::Relaxed);
             }
-            if let Some(RecvMeta { addr: from, len: length, stride: each, .. }) = received {
-                return Some(Received::Datagrams { from, length, each });
+            if let Some(RecvMeta { addr: from, dst_ip: to, len: length, stride: each, .. }) =
+                received
+            {
+                return Some(Received::Datagrams { from, to, length, each });
             }
         }
         None
@@ -244,11 +246,14 @@ mod tests {
         );
         assert_eq!((0..2 * TURN).filter(|_| floods.have_turn(|| true)).count(), 2);
         let offload = Offload::new(&flood).unwrap();
-        offload.send(&flood, b"lanelane", 4, to).unwrap();
-        let joined = Received::Datagrams { from, length: 8, each: 4 };
+        offload.send(&flood, b"lanelane", 4, (None, to)).unwrap();
+        let joined = Received::Datagrams { from, to: Some(to.ip()), length: 8, each: 4 };
         assert_eq!(floods.receive(&mut buffer, now), Some(joined));
         flood.send_to(b"lane", to).unwrap();
-        assert_eq!(floods.receive(&mut buffer, now + CALM), Some(Received::one(4, from)));
+        assert_eq!(
+            floods.receive(&mut buffer, now + CALM),
+            Some(Received::Datagrams { from, to: Some(to.ip()), length: 4, each: 4 })
+        );
         assert!(floods.receive(&mut buffer, now).is_none() && floods.has_lanes());
         assert!(floods.receive(&mut buffer, now + CALM).is_none() && !floods.has_lanes());
         flood.send_to(b"back again", to).unwrap();

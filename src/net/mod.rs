@@ -7,7 +7,7 @@
 //! | [`pump`] | moves datagrams from the socket to the host, through a bounded queue |
 //! | [`shares`], `floods` | queues and buffers that no single sender can fill |
 //! | [`waiter`] | a client's wait for a datagram |
-//! | [`local`] | the way from a client to the leader of its own process |
+//! | [`local`] | the way between the roles and clients of one member |
 //! | [`lossy`] | a bad network, for experiments |
 
 mod floods;

@@ -15,8 +15,8 @@
 //! ```
 //!
 //! All numbers are little-endian and have 64 bits. Leaders must agree on which commands close an
-//! epoch, so this format never changes. Leaders before 0.1.3 take the learners for a part of the
-//! details, and a learner for an ordinary leader, which is safe. So a Close never fails for its learners.
+//! epoch, so this format never changes. Stored commands may have any details, so a Close never
+//! fails for its learners.
 
 pub mod actor_id;
 

@@ -219,11 +219,10 @@ const CLOSER: u128 = u128::MAX - 2;
 /// The client number under which a primary proposes what the state machine says is due.
 const ALARM: u128 = u128::MAX - 3;
 
-/// A read acknowledges nothing. With this number in that field, it is [local](super::leader::local_reads). Primaries
-/// before 0.1.3 take it for an ordinary read.
+/// A read acknowledges nothing. With this number in that field, it is [local](super::leader::local_reads).
 const LOCAL: u64 = 1;
 
-/// With this number, a follower asks another one to relay a local read. Leaders before 0.1.4 take it for an ordinary read.
+/// With this number, a follower asks another one to relay a local read.
 const RELAYED: u64 = 2;
 
 /// With this bit in the sequence number of a tick, the lower bits are a [stamp](super::log_time::Stamp), or zero to end

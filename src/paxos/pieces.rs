@@ -9,11 +9,10 @@
 //!
 //! All numbers are little-endian. All pieces of a command have equally many of its bytes. That number is the **stride**,
 //! and is at least 32 KiB. The last piece overlaps the one before. So each piece is longer than any other command: nothing
-//! else in a log looks like it, and leaders before 0.1.3 refuse it.
+//! else in a log looks like it.
 //!
-//! A stride of exactly 32 KiB wastes half a piece on average. From version 8 of the protocol on, a stride may be
-//! [longer](Piece::even_stride), so that the overlap is a few bytes. Version 7 would apply such a piece as a command, so a
-//! host gives it to its leader only in version 8.
+//! A stride of exactly 32 KiB would waste half a piece on average. So a stride may be [longer](Piece::even_stride), and the
+//! overlap is a few bytes.
 //!
 //! **Architecture invariant: half a command is never applied.** If leaders have dropped a piece to make room, the last
 //! piece has no effect, and its client begins again.

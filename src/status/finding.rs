@@ -39,7 +39,6 @@ impl HealthState {
 pub mod topic {
     pub const APPLICATION: &str = "application";
     pub const BEHIND: &str = "behind";
-    pub const ENCRYPTION: &str = "encryption";
     pub const PRIMARY: &str = "primary";
     pub const SNAPSHOTS: &str = "snapshots";
     pub const STATE: &str = "state";
@@ -49,8 +48,7 @@ pub mod topic {
 
     /// Returns the topic with this name, or "member" for one that this version does not know.
     pub fn known(name: &str) -> &'static str {
-        let all =
-            [APPLICATION, BEHIND, ENCRYPTION, PRIMARY, SNAPSHOTS, STATE, STORE, WAITS, WRITES];
+        let all = [APPLICATION, BEHIND, PRIMARY, SNAPSHOTS, STATE, STORE, WAITS, WRITES];
         all.into_iter().find(|topic| *topic == name).unwrap_or("member")
     }
 }

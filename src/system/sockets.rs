@@ -2,10 +2,10 @@
 
 use std::io::{self, ErrorKind, IoSliceMut};
 use std::mem::MaybeUninit;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quinn_udp::{RecvMeta, UdpSocketState};
+use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
 use socket2::{SockRef, Socket};
 
 /// The largest datagram that every system sends over its loopback interface with a socket that nobody has set up. macOS
@@ -29,6 +29,9 @@ const SEND_BUFFER: usize = 128 * 1024;
 const DONT_WAIT: i32 = 0;
 #[cfg(unix)]
 const DONT_WAIT: i32 = libc::MSG_DONTWAIT;
+
+/// The address of this machine from which a datagram leaves, unless the system may choose it, and its destination.
+pub type Way = (Option<IpAddr>, SocketAddr);
 
 /// The system's interface for sending and receiving several datagrams at once, if it has one.
 #[derive(Debug)]
@@ -57,23 +60,37 @@ impl Offload {
     }
 
     /// Sends datagrams that follow each other directly, and fails instead of waiting. All but the last have `each` bytes.
-    pub fn send(
-        &self,
-        socket: &UdpSocket,
-        all: &[u8],
-        each: usize,
-        to: SocketAddr,
-    ) -> io::Result<()> {
-        let singly = || all.chunks(each).try_for_each(|one| send_now(socket, one, to));
-        if all.len() <= each {
+    pub fn send(&self, socket: &UdpSocket, all: &[u8], each: usize, way: Way) -> io::Result<()> {
+        let singly = || all.chunks(each).try_for_each(|one| self.send_one(socket, one, way));
+        if all.len() <= each || self.together() == 1 {
             return singly();
         }
-        match send_segments(socket, all, each, to) {
+        match send_message(socket, all, Some(each), way) {
             // Some devices and tunnels cannot do it. A datagram that is too large gets its own error this way.
             Err(error) if is_refusal_of_segments(&error) => {
                 singly().map(|()| self.is_refused.store(true, Ordering::Relaxed))
             }
             sent => sent,
+        }
+    }
+
+    fn send_one(&self, socket: &UdpSocket, datagram: &[u8], (from, to): Way) -> io::Result<()> {
+        match (from, &self.state) {
+            (Some(_), _) if cfg!(target_os = "linux") => {
+                send_message(socket, datagram, None, (from, to))
+            }
+            // On these systems, a send of UDP does not wait for room.
+            (Some(_), Some(state)) => {
+                let transmit = Transmit {
+                    destination: to,
+                    ecn: None,
+                    contents: datagram,
+                    segment_size: None,
+                    src_ip: from,
+                };
+                state.try_send(socket.into(), &transmit)
+            }
+            _ => send_now(socket, datagram, to),
         }
     }
 
@@ -94,8 +111,8 @@ impl Offload {
     }
 }
 
-/// Lets routers cut a packet of IPv4 that a link cannot carry. quinn-udp forbids that, but QUIC has no smaller packets to
-/// fall back on. A datagram that is too large for the own interface still fails: see `IP_PMTUDISC_INTERFACE` in Linux.
+/// Lets routers cut a packet of IPv4 that a link cannot carry. quinn-udp forbids that, but QUIC has no packets below 1,200
+/// bytes. A datagram that is too large for the own interface still fails: see `IP_PMTUDISC_INTERFACE` in Linux.
 #[cfg(all(target_os = "linux", feature = "operator"))]
 fn allow_fragments(socket: &UdpSocket) {
     use rustix::net::sockopt::{Ipv4PathMtuDiscovery, set_ip_mtu_discover};
@@ -107,24 +124,48 @@ fn allow_fragments(socket: &UdpSocket) {
 #[cfg(not(all(target_os = "linux", feature = "operator")))]
 fn allow_fragments(_: &UdpSocket) {}
 
-/// Lets Linux cut `all` into datagrams: see `UDP_SEGMENT` in udp(7). quinn-udp would wait at a blocking socket.
+/// Lets Linux cut `all` into datagrams of `each` bytes, and sets their source: see `UDP_SEGMENT` in udp(7), and `IP_PKTINFO`
+/// in ip(7). quinn-udp would wait at a blocking socket.
 #[cfg(target_os = "linux")]
-fn send_segments(socket: &UdpSocket, all: &[u8], each: usize, to: SocketAddr) -> io::Result<()> {
-    // A `cmsghdr` has its length, its level and its type. The value follows, and is padded to a word.
+fn send_message(
+    socket: &UdpSocket,
+    all: &[u8],
+    each: Option<usize>,
+    (from, to): Way,
+) -> io::Result<()> {
     const WORD: usize = size_of::<usize>();
-    const VALUE: usize = WORD + 8;
-    let mut control = [0; VALUE + WORD];
-    control[..WORD].copy_from_slice(&(VALUE + 2).to_ne_bytes());
-    control[WORD..VALUE]
-        .copy_from_slice([libc::SOL_UDP, libc::UDP_SEGMENT].map(i32::to_ne_bytes).as_flattened());
-    control[VALUE..VALUE + 2].copy_from_slice(&(each as u16).to_ne_bytes());
-    let (to, all) = (to.into(), [io::IoSlice::new(all)]);
+    const ANY_INTERFACE: [u8; 4] = [0; 4];
+    let mut control = smallvec::SmallVec::<u8, 64>::new();
+    // A `cmsghdr` has its length, its level and its type. The value follows, and is padded to a word.
+    let mut add = |level: i32, kind: i32, fields: &[&[u8]]| {
+        let length = WORD + 8 + fields.iter().map(|field| field.len()).sum::<usize>();
+        control.extend(length.to_ne_bytes());
+        control.extend([level, kind].map(i32::to_ne_bytes).as_flattened());
+        for field in fields {
+            control.extend(*field);
+        }
+        control.resize(control.len().next_multiple_of(WORD), 0);
+    };
+    if let Some(each) = each {
+        add(libc::SOL_UDP, libc::UDP_SEGMENT, &[&(each as u16).to_ne_bytes()]);
+    }
+    match from.map(|from| from.to_canonical()) {
+        Some(IpAddr::V4(from)) => {
+            add(libc::IPPROTO_IP, libc::IP_PKTINFO, &[&ANY_INTERFACE, &from.octets(), &[0; 4]])
+        }
+        Some(IpAddr::V6(from)) => {
+            add(libc::IPPROTO_IPV6, libc::IPV6_PKTINFO, &[&from.octets(), &ANY_INTERFACE])
+        }
+        None => {}
+    }
+    let to = to.into();
+    let all = [io::IoSlice::new(all)];
     let message = socket2::MsgHdr::new().with_addr(&to).with_buffers(&all).with_control(&control);
     SockRef::from(socket).sendmsg(&message, DONT_WAIT).map(drop)
 }
 
 #[cfg(not(target_os = "linux"))]
-fn send_segments(_: &UdpSocket, _: &[u8], _: usize, _: SocketAddr) -> io::Result<()> {
+fn send_message(_: &UdpSocket, _: &[u8], _: Option<usize>, _: Way) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())
 }
 
@@ -244,6 +285,16 @@ pub fn dropped(_: &UdpSocket) -> Option<u64> {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
+
+    /// Linux takes at most 128 segments at once, and refuses more as it does on a device without offload.
+    #[test]
+    fn offload_is_given_up_after_its_first_refusal() {
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let offload = Offload::new(&socket).unwrap();
+        offload.send(&socket, &[7; 200], 1, (None, socket.local_addr().unwrap())).unwrap();
+        assert_eq!(offload.together(), 1);
+        assert_eq!(socket.recv(&mut [0; 200]).unwrap(), 1);
+    }
 
     #[test]
     fn datagrams_dropped_by_the_kernel_are_counted() {

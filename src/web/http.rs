@@ -9,6 +9,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWr
 
 /// The size of the largest head, in bytes. Browsers send the cookies of all other servers on the machine too.
 const MAX_HEAD: u64 = 64 * 1024;
+const MAX_HEADERS: usize = 128;
 
 /// The whole response of a server that has too many connections.
 pub const BUSY: &str = "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n";
@@ -22,37 +23,46 @@ pub struct Request {
     pub method: String,
     /// Without the query.
     pub path: String,
-    pub version: String,
+    /// The 1 of HTTP/1.1.
+    pub minor_version: u8,
     headers: Vec<(String, String)>,
 }
 
 impl Request {
-    /// Reads up to the body. The inner error is the response to a head that is too long.
+    /// Reads up to the body. The inner error is the response to a head that is too long, or malformed.
     pub async fn read(
         stream: &mut (impl AsyncBufRead + Unpin),
     ) -> io::Result<Result<Request, Response>> {
         let mut stream = stream.take(MAX_HEAD);
-        let first = read_line(&mut stream).await?;
-        let mut words = first.split(' ').map(str::to_owned);
-        let mut request =
-            Request { method: words.next().unwrap_or_default(), ..Request::default() };
-        request.path = words.next().unwrap_or_default();
-        request.path.truncate(request.path.find('?').unwrap_or(request.path.len()));
-        request.version = words.next().unwrap_or_default();
-        loop {
-            let line = read_line(&mut stream).await?;
-            if line.is_empty() {
-                break;
-            } else if let Some((name, value)) = line.split_once(':') {
-                request.headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
+        let mut head = Vec::new();
+        // The head ends with an empty line.
+        while stream.read_until(b'\n', &mut head).await? > "\r\n".len() {}
+        let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
+        let mut parsed = httparse::Request::new(&mut headers);
+        Ok(match parsed.parse(&head) {
+            Ok(status) if status.is_complete() => Ok(Request::of(&parsed)),
+            status if stream.limit() == 0 || status == Err(httparse::Error::TooManyHeaders) => {
+                let why = "The headers are too long: delete the cookies for this host.";
+                Err(Response::text("431 Request Header Fields Too Large", why))
             }
+            _ => Err(Response::text("400 Bad Request", "This is no request of HTTP/1.")),
+        })
+    }
+
+    fn of(parsed: &httparse::Request<'_, '_>) -> Self {
+        let header = |header: &httparse::Header<'_>| {
+            (header.name.to_ascii_lowercase(), String::from_utf8_lossy(header.value).into_owned())
+        };
+        Request {
+            method: parsed.method.unwrap_or_default().to_owned(),
+            path: parsed
+                .path
+                .and_then(|target| target.split('?').next())
+                .unwrap_or_default()
+                .to_owned(),
+            minor_version: parsed.version.unwrap_or_default(),
+            headers: parsed.headers.iter().map(header).collect(),
         }
-        if stream.limit() == 0 {
-            // What was not read may be a header for which the request would be refused.
-            let why = "The headers are too long: delete the cookies for this host.";
-            return Ok(Err(Response::text("431 Request Header Fields Too Large", why)));
-        }
-        Ok(Ok(request))
     }
 
     /// The values of the headers with this name, which is in lower case.
@@ -60,13 +70,6 @@ impl Request {
         let named = self.headers.iter().filter(move |(found, _)| found == name);
         named.map(|(_, value)| value.as_str())
     }
-}
-
-/// Returns an empty line at the end of the stream.
-async fn read_line(stream: &mut (impl AsyncBufRead + Unpin)) -> io::Result<String> {
-    let mut line = Vec::new();
-    stream.read_until(b'\n', &mut line).await?;
-    Ok(String::from_utf8_lossy(&line).trim_end_matches(['\r', '\n']).to_owned())
 }
 
 #[derive(Debug)]
@@ -137,16 +140,16 @@ pub(super) mod tests {
             read(format!("GET /a?b HTTP/1.1\r\nCookie: {cookie}\r\nORIGIN:  c \r\n\r\n").as_bytes())
         };
         let request = with_cookie(60_000).unwrap();
-        assert_eq!([&request.method, &request.path, &request.version], ["GET", "/a", "HTTP/1.1"]);
+        assert_eq!((&*request.method, &*request.path, request.minor_version), ("GET", "/a", 1));
         assert_eq!(request.headers("origin").collect::<Vec<_>>(), ["c"]);
         assert!(with_cookie(70_000).unwrap_err().status.starts_with("431"));
     }
 
     proptest! {
         #[test]
-        fn no_head_causes_a_panic(head in "(GET|/|\\?| |\r|\n|Host:|Origin:|://|:|\\[|\\]|\\.|1|é|\\PC){0,30}") {
+        fn no_head_causes_a_panic(head in "(GET / HTTP/1.1\n)?(\\?| |\r|\nHost:|\nOrigin:|://|:|\\[|\\]|\\.|1|é|\\PC){0,30}\n\n") {
             let hosts = crate::web::hosts::Hosts::new(([127, 0, 0, 1], 0).into(), &[]);
-            let _ = hosts.check(&read(head.as_bytes()).unwrap());
+            let _ = read(head.as_bytes()).map(|request| hosts.check(&request));
         }
     }
 }

@@ -27,7 +27,7 @@ pub struct Datagram {
 }
 
 impl Datagram {
-    /// A datagram of a cluster without keys.
+    /// A frame whose sender may do all that a member may.
     pub fn new(from: SocketAddr, bytes: Vec<u8>) -> Self {
         Datagram { from, bytes, access: Access::Member, quota: None }
     }

@@ -1,17 +1,17 @@
 //! Gossip messages spread the members of an epoch.
 
 use serde::{Deserialize, Serialize};
-use synod_base::codec::{self, DecodeError, EncodeError};
+use synod_base::codec::{self, DecodeError};
 use synod_paxos::{DiskId, Epoch, Instance, LeaderId};
 
 use super::trial::Trial;
-use super::{BODY, Framed, Kind};
+use super::{Framed, Kind};
 use crate::membership::{Membership, Stage};
 
 /// What a role or an operator's tool says about itself, and about the cluster's members.
 ///
-/// A gossip message is addressed to whoever listens at an address, so its header names no role. Its format is the same
-/// in all versions, except that later versions may append fields.
+/// A gossip message is addressed to whoever listens at an address, so its header names no role. Later versions may
+/// [append fields](codec::extensible).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GossipMessage {
     /// The name of the sender's role; empty for a tool.
@@ -36,14 +36,10 @@ pub struct GossipMessage {
     /// From tools: a Close that a primary is to propose, or nothing.
     #[serde(with = "serde_bytes")]
     pub close: Vec<u8>,
-    /// Appended in 0.1.3, and only if there is one.
-    #[serde(skip)]
     pub trial: Option<Trial>,
-    /// From tools: the leader to which a primary is to hand over. This field and the next follow the trial.
-    #[serde(skip)]
+    /// From tools: the leader to which a primary is to hand over.
     pub successor: Option<LeaderId>,
     /// For tools: the end of a leader's log.
-    #[serde(skip)]
     pub end: Option<Instance>,
 }
 
@@ -59,19 +55,7 @@ impl GossipMessage {
 impl Framed for GossipMessage {
     const KIND: Kind = Kind::Gossip;
 
-    fn write(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        match self.trial {
-            Some(_) => codec::encode(&(self, &self.trial, self.successor, self.end), BODY, out),
-            None => codec::encode(self, BODY, out),
-        }
-    }
-
     fn take(bytes: &mut &[u8]) -> Result<Self, DecodeError> {
-        let bytes = &mut std::mem::take(bytes);
-        let message = codec::take(bytes)?;
-        let trial: Option<Trial> = codec::take(bytes).unwrap_or_default();
-        let (successor, end) =
-            trial.as_ref().and_then(|_| codec::take(bytes).ok()).unwrap_or_default();
-        Ok(GossipMessage { trial, successor, end, ..message })
+        codec::extensible::decode(std::mem::take(bytes))
     }
 }

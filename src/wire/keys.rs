@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::certificates::Certificates;
 use super::gossip::GossipMessage;
 use super::{Kind, Opened, requests};
+use crate::membership::identity::ClusterId;
 use crate::membership::party::Party;
 
 /// The role of a key. Each role may do all that the earlier ones may.
@@ -36,12 +37,12 @@ impl Access {
         }
     }
 
-    /// Whether the holder of such a key may send this frame. A frame in fragments is checked again when it is whole.
+    /// Whether the holder of such a key may send this frame.
     pub fn permits(self, frame: &Opened<'_>) -> bool {
         match frame.kind {
             _ if self == Access::Member => true,
             _ if frame.header.from != Party::Client => false,
-            Kind::StatusRequest | Kind::Transfer | Kind::Fragment => true,
+            Kind::StatusRequest | Kind::Transfer => true,
             Kind::Gossip => frame.message().is_ok_and(|it: GossipMessage| {
                 it.close.is_empty() && it.role.is_empty() && it.trial.is_none()
             }),
@@ -98,18 +99,17 @@ pub struct Key {
     pub id: KeyId,
     pub access: Access,
     pub secret: [u8; 32],
-    /// True if the key may be used only with QUIC, and never to tag a plain datagram.
-    pub is_encrypted: bool,
 }
 
 impl Key {
     pub fn new(secret: [u8; 32], access: Access) -> Self {
         let [a, b, c, d, ..] = *blake3::keyed_hash(&secret, b"id").as_bytes();
-        Key { id: [a, b, c, d], access, secret, is_encrypted: false }
+        Key { id: [a, b, c, d], access, secret }
     }
 
-    pub fn tag(&self, bytes: &[u8]) -> blake3::Hash {
-        blake3::keyed_hash(&self.secret, bytes)
+    /// Returns the key of a cluster without keys. It encrypts, but whoever knows the cluster's id can compute it.
+    pub fn open(cluster: ClusterId) -> Self {
+        Key::new(blake3::derive_key("synod 9 open key", &cluster.0.to_be_bytes()), Access::Member)
     }
 }
 
@@ -120,7 +120,7 @@ impl fmt::Debug for Key {
     }
 }
 
-/// The keys that count at one moment. The default is a cluster without keys.
+/// The keys that count at one moment. With the default, nobody is admitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Keys {
     pub valid: Vec<Key>,
@@ -129,10 +129,8 @@ pub struct Keys {
     pub own: Option<Key>,
     /// The name of the own key. If all keys have expired, the name of the last.
     pub own_name: Option<String>,
-    /// True if datagrams without a tag are dropped.
-    pub is_required: bool,
-    /// True if the own key was encrypted, and has expired without a successor.
-    pub has_lost_encrypted_key: bool,
+    /// True if the [open key](Key::open) is valid.
+    pub is_open: bool,
     /// When the first key expires that has no successor.
     pub expires: Option<SystemTime>,
     /// True if the only key stands for all admitted [`Certificates`].
@@ -140,32 +138,30 @@ pub struct Keys {
 }
 
 impl Keys {
+    pub fn only(key: Key) -> Self {
+        Keys { valid: vec![key], own: Some(key), ..Keys::default() }
+    }
+
     pub fn find(&self, id: KeyId) -> Option<Key> {
         self.valid.iter().find(|key| key.id == id).copied()
     }
 
-    /// Returns true if this process must send nothing readable to members.
-    pub fn must_encrypt(&self) -> bool {
-        self.has_lost_encrypted_key || self.own.is_some_and(|own| own.is_encrypted)
-    }
-
-    pub fn has_encrypted_key(&self) -> bool {
-        self.valid.iter().any(|key| key.is_encrypted)
+    /// Returns these keys with the [open key](Key::open), with which this process sends unless it has its own.
+    pub fn with_open_key(mut self, cluster: ClusterId) -> Self {
+        self.valid.push(Key::open(cluster));
+        self.own.get_or_insert(Key::open(cluster));
+        Keys { is_open: true, ..self }
     }
 
     pub fn own_in_words(&self) -> Option<String> {
         Some(format!("the key {} ({:?})", self.own_name.as_ref()?, self.own?))
     }
 
-    /// Says why a member drops the datagrams of this process, and what to do.
+    /// Says why a member refuses this process, and what to do.
     pub fn refused_by(&self, member: SocketAddr) -> String {
         match (self.own_in_words(), &self.own_name) {
             _ if self.is_certified => format!(
-                "the handshake with {member} has failed: one side does not admit the other's certificate, or has none"
-            ),
-            (Some(key), _) if self.own.is_some_and(|own| own.is_encrypted) => format!(
-                "{member} does not accept {key}: it was removed or replaced there, has expired, or is of another \
-                 cluster. Compare `synod auth list` on both machines. An encrypted key also needs synod 0.1.4 there"
+                "the handshake with {member} has failed: one side does not admit the other's certificate, or does not know its key yet"
             ),
             (Some(key), _) => format!(
                 "{member} does not accept {key}: it was removed or replaced there, has expired, or is of another \
@@ -174,8 +170,11 @@ impl Keys {
             (None, Some(name)) => format!(
                 "{member} asks for a key, and the key {name} has expired: see `synod auth rotate`"
             ),
+            (None, None) if self.own.is_some() && !self.is_open => format!(
+                "{member} does not accept the key in the configuration: it is of another cluster, or has a key file"
+            ),
             (None, None) => format!(
-                "{member} asks for a key, and there is none here: copy cluster.keys, or name a key file"
+                "{member} is of another cluster, or asks for a key, and there is none here: copy cluster.keys, or name a key file"
             ),
         }
     }
@@ -185,8 +184,8 @@ impl Keys {
 #[derive(Debug, Default)]
 pub struct Keyring {
     keys: RwLock<Keys>,
-    /// The last member that has said that it does not accept these keys. Anybody can forge that, so it only explains.
-    refuser: Mutex<Option<SocketAddr>>,
+    /// Why a member has last refused this process. Anybody can forge a refusal, so it only explains.
+    refusal: Mutex<Option<String>>,
     certificates: Option<Arc<dyn Certificates>>,
 }
 
@@ -196,19 +195,12 @@ impl Keyring {
         // The next process of this member needs the same secret, to reset the connections of this one.
         let (_, private_key) = certificates.own(false);
         let secret = blake3::derive_key("synod 8 key of a certificate", &private_key);
-        let key = Key { is_encrypted: true, ..Key::new(secret, Access::Member) };
-        let keys = Keys {
-            valid: vec![key],
-            own: Some(key),
-            is_required: true,
-            is_certified: true,
-            ..Keys::default()
-        };
-        Keyring {
-            keys: RwLock::new(keys),
-            refuser: Mutex::default(),
-            certificates: Some(certificates),
-        }
+        let keys = Keys { is_certified: true, ..Keys::only(Key::new(secret, Access::Member)) };
+        Keyring { certificates: Some(certificates), ..Keyring::new(keys) }
+    }
+
+    pub fn new(keys: Keys) -> Self {
+        Keyring { keys: RwLock::new(keys), ..Keyring::default() }
     }
 
     pub fn certificates(&self) -> Option<&Arc<dyn Certificates>> {
@@ -221,16 +213,15 @@ impl Keyring {
 
     pub fn set(&self, keys: Keys) {
         *self.keys.write().unwrap_or_else(PoisonError::into_inner) = keys;
-        self.set_refuser(None);
+        *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    pub fn set_refuser(&self, member: Option<SocketAddr>) {
-        *self.refuser.lock().unwrap_or_else(PoisonError::into_inner) = member;
+    pub fn set_refusal(&self, words: String) {
+        *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(words);
     }
 
     /// Describes the last refusal of the current keys.
     pub fn refusal(&self) -> Option<String> {
-        let refuser = *self.refuser.lock().unwrap_or_else(PoisonError::into_inner);
-        Some(self.read().refused_by(refuser?))
+        self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }

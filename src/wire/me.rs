@@ -7,7 +7,7 @@ use stateright::actor::Id;
 use super::Header;
 use crate::membership::identity::{ClusterDigest, ClusterIdentity};
 use crate::membership::party::Party;
-use crate::membership::{Membership, NEWEST_VERSION};
+use crate::membership::{Membership, VERSION};
 
 #[derive(Clone, Debug)]
 pub struct Me {
@@ -18,6 +18,8 @@ pub struct Me {
     pub since: Option<u32>,
     /// The newest version of the protocol that the role speaks.
     pub speaks: u8,
+    /// The channel of a client that uses a member's socket; otherwise 0.
+    pub channel: u16,
     name: String,
     membership: Arc<Membership>,
     cluster: Arc<ClusterIdentity>,
@@ -31,12 +33,13 @@ impl Me {
     pub fn new(party: Party, cluster: Arc<ClusterIdentity>) -> Self {
         let (digest, running) = (cluster.digest(), Arc::clone(&cluster));
         let (name, membership) = (cluster.role_name(party), Arc::new(Membership::from(&*cluster)));
-        let (id, since, speaks) = (party.id().unwrap_or_default(), Some(0), NEWEST_VERSION);
+        let (id, since, speaks) = (party.id().unwrap_or_default(), Some(0), VERSION);
         Me {
             party,
             id,
             since,
             speaks,
+            channel: 0,
             name,
             membership,
             cluster,
@@ -105,10 +108,9 @@ impl Me {
             cluster: self.digest(to),
             from: self.party,
             to,
-            incarnation: 0,
+            channel: self.channel,
             entry_count,
-            sync: 0,
-            version: self.membership.version,
+            ..Header::NOBODYS
         }
     }
 

@@ -1,20 +1,21 @@
-//! Frames: the format of messages in datagrams.
+//! Frames: a header with its messages. [QUIC](crate::net::quic) carries each frame whole.
 //!
 //! ```text
 //! 0..4    CRC-32 of all bytes that follow
 //! 4..6    the kind of the contents: "sy" protocol messages, "si" status request, "sr" report,
-//!         "sh" handshake, "sn" notice, "sp" fragment of a larger frame, "st" transfer of a snapshot,
-//!         "sv" references to batches, "sg" gossip message, "sc" receipts
-//! 6       version of the format
+//!         "sh" handshake, "sn" notice, "st" transfer of a snapshot, "sv" references to batches,
+//!         "sg" gossip message, "sc" receipts
+//! 6       version of the protocol
 //! 7..23   digest of the cluster's identity
 //! 23..26  the sender: its role, and its index among the members with that role (u16)
 //! 26..29  the addressee, in the same form
-//! 29..33  the low bits of the sender's incarnation (u32); for a client, the milliseconds for which it will
-//!         wait for answers to this frame, or 0 if it does not say
-//! 33..41  the entry count of the sender's journal (u64); for a client, 1 more than the last epoch that it
-//!         knows, or 0 if it cannot follow changes of members
-//! 41..43  the duration of the sender's slowest recent disk sync, in milliseconds (u16)
-//! 43..    one or more messages, each written by the codec; or a [fragment](crate::wire::fragments)
+//! 29..31  the channel of the client that sends or gets the frame (u16)
+//! 31..35  of a role: the low bits of its incarnation (u32)
+//! 35..43  of a role: the entry count of its journal (u64)
+//! 43..45  of a role: the duration of its slowest recent disk sync, in milliseconds (u16)
+//! 45..49  of a client: the milliseconds for which it will wait for answers, or 0 (u32)
+//! 49..53  of a client: 1 more than the last epoch that it knows, or 0 (u32)
+//! 53..    one or more messages, each written by the codec
 //! ```
 //!
 //! All numbers are little-endian. Decoding malformed bytes results in an error, but never in a panic. All kinds of
@@ -22,15 +23,13 @@
 //! decodes the contents.
 //!
 //! **Architecture invariant: members recognise each other by the header, and never by the source address.** That
-//! address matters only for clients.
+//! address only says where answers can go.
 //!
 //! **Architecture invariant: every byte from outside is hostile.** A datagram with one wrong bit is dropped and
 //! counted, and all sizes in it have limits.
 
-pub mod authenticator;
 pub mod certificates;
 pub mod datagram;
-pub mod fragments;
 pub mod gossip;
 pub mod keys;
 pub mod me;
@@ -52,11 +51,10 @@ use synod_paxos::Message;
 use synod_paxos::limits::MAX_DATAGRAM;
 use thiserror::Error;
 
-use self::authenticator::OVERHEAD;
 use self::datagram::Datagram;
+use crate::membership::VERSION;
 use crate::membership::identity::{ClusterDigest, DIGEST};
-use crate::membership::party::{PARTY, Party};
-use crate::membership::{NEWEST_VERSION, OLDEST_VERSION};
+use crate::membership::party::{MAX_CHANNEL, PARTY, Party};
 
 /// A type of message that is sent in frames.
 pub trait Framed: Serialize + DeserializeOwned {
@@ -95,8 +93,6 @@ pub enum Kind {
     Handshake,
     /// The frame contains a notice, which is the answer to a stranger.
     Notice,
-    /// The frame contains a fragment of a larger frame.
-    Fragment,
     /// The frame contains a message about a snapshot file.
     Transfer,
     References,
@@ -105,13 +101,12 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 10] = [
+    pub const ALL: [Kind; 9] = [
         Kind::Protocol,
         Kind::StatusRequest,
         Kind::Report,
         Kind::Handshake,
         Kind::Notice,
-        Kind::Fragment,
         Kind::Transfer,
         Kind::References,
         Kind::Gossip,
@@ -130,7 +125,6 @@ impl Kind {
             Kind::Report => *b"sr",
             Kind::Handshake => *b"sh",
             Kind::Notice => *b"sn",
-            Kind::Fragment => *b"sp",
             Kind::Transfer => *b"st",
             Kind::References => *b"sv",
             Kind::Gossip => *b"sg",
@@ -144,8 +138,9 @@ pub struct Header {
     pub cluster: ClusterDigest,
     pub from: Party,
     pub to: Party,
-    /// The low bits of the name of the sender's incarnation; see [`handshake`](crate::host::admission). A client has
-    /// no incarnation, and states its [timeout](Header::timeout) here. Older members ignore that.
+    /// Tells apart the clients that share a socket: see [`local`](crate::net::local). An answer repeats it.
+    pub channel: u16,
+    /// The low bits of the name of the sender's incarnation; see [`handshake`](crate::host::admission).
     pub incarnation: u32,
     /// The entry count of the sender's journal, which is the number of entries ever written to it. Records become
     /// durable before messages are sent, so a journal of this entry count contains all records on which the messages in
@@ -153,8 +148,10 @@ pub struct Header {
     pub entry_count: u64,
     /// The duration of the sender's slowest recent disk sync, in milliseconds.
     pub sync: u16,
-    /// The version of a frame between members. The header is the same in all versions.
-    pub version: u8,
+    /// How long a client will wait for answers to this frame, in milliseconds; 0 if it does not say.
+    pub timeout_millis: u32,
+    /// The last epoch that a client knows; `None` if it does not follow changes of members.
+    pub epoch: Option<u32>,
 }
 
 impl Header {
@@ -167,22 +164,19 @@ impl Header {
         incarnation: 0,
         entry_count: 0,
         sync: 0,
-        version: OLDEST_VERSION,
+        channel: 0,
+        timeout_millis: 0,
+        epoch: None,
     };
 
     /// Returns this header of a client, which will wait for answers to the frame for at most `timeout`.
     pub fn with_timeout(self, timeout: Duration) -> Header {
-        Header { incarnation: millis(timeout), ..self }
+        Header { timeout_millis: millis(timeout), ..self }
     }
 
     /// Returns how long a client will wait for answers to its frame; `None` if it does not say.
     pub fn timeout(&self) -> Option<Duration> {
-        let is_stated = self.from == Party::Client && self.incarnation != 0;
-        is_stated.then(|| Duration::from_millis(self.incarnation.into()))
-    }
-
-    fn version(&self) -> u8 {
-        if [self.from, self.to].contains(&Party::Client) { CLIENT_VERSION } else { self.version }
+        (self.timeout_millis != 0).then(|| Duration::from_millis(self.timeout_millis.into()))
     }
 }
 
@@ -192,36 +186,30 @@ fn millis(duration: Duration) -> u32 {
     seconds.saturating_mul(1000).saturating_add(duration.subsec_nanos().div_ceil(1_000_000)).max(1)
 }
 
-/// The version of frames from or to a client, which need not be upgraded together with the members.
-const CLIENT_VERSION: u8 = 6;
 /// The number of bytes before the digest, which contain the checksum, the kind and the version.
 const PREFIX: usize = 7;
 /// The number of bytes before the first message of a frame.
-pub const HEADER: usize = PREFIX + DIGEST + 2 * PARTY + 4 + 8 + 2;
+pub const HEADER: usize = PREFIX + DIGEST + 2 * PARTY + 2 + 4 + 8 + 2 + 4 + 4;
 
-/// The maximum size of a frame with several messages, in bytes. The network path may require a smaller size. The limit
-/// is large enough to spread the cost of a datagram over many messages, and small enough for a burst to fit into the
-/// kernel's receive buffer.
-pub const BUNDLE: usize = 32 * 1024;
+/// The size up to which a frame needs no stream, in bytes. With QUIC's overhead it fills a packet that each path carries.
+pub const SMALL_FRAME: usize = 1200 - 38;
 
-/// The number of datagrams that a wide frame, or a block of new commands, may fill.
-pub const WIDE_DATAGRAMS: usize = 8;
+/// The maximum size of a frame with several messages, in bytes. It is large enough to spread the cost of a frame over
+/// many messages.
+pub const BUNDLE: usize = 16 * 1024;
 
-/// How many datagrams a frame with several messages may fill.
+/// How large a frame with several messages may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Width {
-    /// One, so that a lost datagram loses only its own messages.
+    /// It fits into one packet, and so waits for no other.
     Narrow,
-    /// Several, which share their system calls. If one of them is lost, the whole frame is lost.
+    /// It takes a stream, whose packets share their system calls.
     Wide,
 }
 
 impl Width {
-    /// The maximum size of such a frame, if a datagram has this size with its tag.
-    pub fn bytes(self, datagram: usize) -> usize {
-        let narrow = datagram.saturating_sub(OVERHEAD);
-        let wide = narrow.saturating_sub(fragments::PREFIX).saturating_mul(WIDE_DATAGRAMS);
-        if self == Width::Wide { wide } else { narrow }.min(BUNDLE)
+    pub fn bytes(self) -> usize {
+        if self == Width::Wide { BUNDLE } else { SMALL_FRAME }
     }
 }
 
@@ -235,9 +223,7 @@ pub enum WireError {
     #[error("not a frame: the checksum is wrong")]
     Checksum,
     /// The frame has an unsupported version of the format.
-    #[error(
-        "a frame of version {0}, and this program speaks versions {OLDEST_VERSION} to {NEWEST_VERSION}"
-    )]
+    #[error("a frame has version {0} of the protocol, and this program speaks version {VERSION}")]
     Version(u8),
     #[error("the header cannot be read")]
     Header,
@@ -254,9 +240,6 @@ pub enum WireError {
     /// An actor tried to save a record under Stateright's runtime, which cannot save records safely.
     #[error("nothing may be saved here: memory only")]
     NoStorage,
-    /// The number or the length of a fragment is impossible.
-    #[error("a part that cannot be of any frame")]
-    Fragment,
     #[error("{0} bytes are more than the {MAX_DATAGRAM} of a datagram")]
     TooLarge(usize),
 }
@@ -287,10 +270,6 @@ impl<T: Framed> Frame<T> {
         self.header = header;
     }
 
-    pub fn set_bundle(&mut self, bundle: usize) {
-        self.bundle = bundle;
-    }
-
     /// Adds a message to the frame. If the message does not fit, the message starts the next frame, and the bytes of
     /// the full frame are returned.
     #[inline]
@@ -307,8 +286,8 @@ impl<T: Framed> Frame<T> {
         if self.bytes.is_empty() {
             self.bytes = Vec::with_capacity(codec::USUAL);
             self.bytes.extend_from_slice(&[0; HEADER]);
-        } else if self.bytes.capacity() < self.bundle.min(BUNDLE / 4) {
-            self.bytes.reserve_exact(self.bundle.min(BUNDLE / 4));
+        } else if self.bytes.capacity() < self.bundle.min(BUNDLE / 2) {
+            self.bytes.reserve_exact(self.bundle.min(BUNDLE / 2));
         }
         self.bytes.len()
     }
@@ -337,13 +316,16 @@ pub(crate) fn seal(kind: Kind, header: Header, mut bytes: Vec<u8>) -> Option<Vec
     let mut rest = bytes.get_mut(4..HEADER)?;
     let mut put =
         |field: &[u8]| rest.split_off_mut(..field.len()).map(|it| it.copy_from_slice(field));
-    put(&[one, two, header.version()])?;
+    put(&[one, two, VERSION])?;
     put(&header.cluster.0)?;
     put(&header.from.encode())?;
     put(&header.to.encode())?;
+    put(&header.channel.to_le_bytes())?;
     put(&header.incarnation.to_le_bytes())?;
     put(&header.entry_count.to_le_bytes())?;
     put(&header.sync.to_le_bytes())?;
+    put(&header.timeout_millis.to_le_bytes())?;
+    put(&header.epoch.map_or(0, |epoch| epoch.saturating_add(1)).to_le_bytes())?;
     write_checksum(&mut bytes);
     Some(bytes)
 }
@@ -395,6 +377,12 @@ pub(crate) fn addressee(bytes: &[u8]) -> Option<Party> {
     Party::decode(*bytes.get(PREFIX + DIGEST + PARTY..)?.first_chunk()?)
 }
 
+/// The channel that a frame names; 0 if it is too short. Nothing is checked.
+pub(crate) fn channel(bytes: &[u8]) -> u16 {
+    let field = bytes.get(PREFIX + DIGEST + 2 * PARTY..).and_then(<[u8]>::first_chunk);
+    field.map_or(0, |field| u16::from_le_bytes(*field))
+}
+
 /// Checks the checksum of a frame, and decodes the header. The messages in the frame are decoded later.
 pub fn open(bytes: &[u8]) -> Result<Opened<'_>, WireError> {
     if bytes.len() > MAX_DATAGRAM {
@@ -408,40 +396,39 @@ pub fn open(bytes: &[u8]) -> Result<Opened<'_>, WireError> {
     if *checksum != crc(&[checked]).to_le_bytes() {
         return Err(WireError::Checksum);
     }
-    let header = || {
-        let (name, rest) = checked.split_first_chunk::<2>()?;
-        let ([version], rest) = rest.split_first_chunk::<1>()?;
-        let (digest, rest) = rest.split_first_chunk::<DIGEST>()?;
-        let (from, rest) = rest.split_first_chunk::<PARTY>()?;
-        let (to, rest) = rest.split_first_chunk::<PARTY>()?;
-        let (incarnation, rest) = rest.split_first_chunk::<4>()?;
-        let (entry_count, rest) = rest.split_first_chunk::<8>()?;
-        let (sync, body) = rest.split_first_chunk::<2>()?;
-        let kind = Kind::ALL.into_iter().find(|kind| kind.name() == *name)?;
-        let (from, to) = (Party::decode(*from)?, Party::decode(*to)?);
-        let (incarnation, entry_count) =
-            (u32::from_le_bytes(*incarnation), u64::from_le_bytes(*entry_count));
-        let (cluster, sync) = (ClusterDigest(*digest), u16::from_le_bytes(*sync));
-        let header = Header {
-            cluster,
-            from,
-            to,
-            incarnation,
-            entry_count,
-            sync,
-            version: OLDEST_VERSION.max(*version),
-        };
-        Some(Opened { kind, header, body })
-    };
-    match (checked.get(2).copied().unwrap_or_default(), header()) {
-        (version, Some(opened)) if version == opened.header.version() => Ok(opened),
-        (OLDEST_VERSION, _) | (CLIENT_VERSION, None) => Err(WireError::Header),
-        (version, _) => Err(WireError::Version(version)),
+    match checked.get(2) {
+        Some(&VERSION) => read_header(checked).ok_or(WireError::Header),
+        version => Err(WireError::Version(version.copied().unwrap_or_default())),
     }
 }
 
-pub(super) fn is_fragment(bytes: &[u8]) -> bool {
-    bytes.get(4..6) == Some(&Kind::Fragment.name())
+/// Decodes the bytes after the checksum.
+#[inline]
+fn read_header(checked: &[u8]) -> Option<Opened<'_>> {
+    let (name, rest) = checked.split_first_chunk::<2>()?;
+    let (_version, rest) = rest.split_first()?;
+    let (digest, rest) = rest.split_first_chunk()?;
+    let (from, rest) = rest.split_first_chunk()?;
+    let (to, rest) = rest.split_first_chunk()?;
+    let (channel, rest) = rest.split_first_chunk()?;
+    let (incarnation, rest) = rest.split_first_chunk()?;
+    let (entry_count, rest) = rest.split_first_chunk()?;
+    let (sync, rest) = rest.split_first_chunk()?;
+    let (timeout, rest) = rest.split_first_chunk()?;
+    let (epoch, body) = rest.split_first_chunk()?;
+    let header = Header {
+        cluster: ClusterDigest(*digest),
+        from: Party::decode(*from)?,
+        to: Party::decode(*to)?,
+        channel: Some(u16::from_le_bytes(*channel)).filter(|channel| *channel <= MAX_CHANNEL)?,
+        incarnation: u32::from_le_bytes(*incarnation),
+        entry_count: u64::from_le_bytes(*entry_count),
+        sync: u16::from_le_bytes(*sync),
+        timeout_millis: u32::from_le_bytes(*timeout),
+        epoch: u32::from_le_bytes(*epoch).checked_sub(1),
+    };
+    let kind = Kind::ALL.into_iter().find(|kind| kind.name() == *name)?;
+    Some(Opened { kind, header, body })
 }
 
 impl<'a> Opened<'a> {
@@ -498,7 +485,9 @@ mod tests {
     }
 
     const HEADERS: Header = Header {
-        version: OLDEST_VERSION,
+        channel: 9,
+        timeout_millis: 500,
+        epoch: Some(0),
         cluster: ClusterDigest(*b"identity of test"),
         from: Party::Leader(LeaderId(2)),
         to: Party::Acceptor(AcceptorId(1)),
@@ -682,20 +671,5 @@ mod tests {
         assert_matches!(changed(5, b'i'), Ok(Kind::StatusRequest));
         assert_matches!(opened.messages::<StatusRequest>(), Err(WireError::Kind(Kind::Protocol)));
         assert_matches!(open(&bytes[..HEADER]), Err(WireError::Short(HEADER)));
-    }
-
-    /// A member of version 6 would apply ticks as commands.
-    #[test]
-    fn clients_of_version_6_are_understood_and_members_are_not() {
-        let of_version_6 = |from| {
-            let header = Header { from, to: Party::Leader(LeaderId(0)), ..Header::NOBODYS };
-            let mut bytes = encode_one(header, &Message::Open { number: 1 }).unwrap();
-            bytes[6] = 6;
-            let checksum = crc(&[&bytes[4..]]).to_le_bytes();
-            bytes[..4].copy_from_slice(&checksum);
-            open(&bytes).map(drop)
-        };
-        assert!(of_version_6(Party::Client).is_ok());
-        assert_matches!(of_version_6(Party::Leader(LeaderId(1))), Err(WireError::Version(6)));
     }
 }

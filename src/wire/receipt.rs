@@ -2,7 +2,7 @@
 //!
 //! Receipts are not part of the protocol. They change only when a client sends, and never an outcome: a refusal is
 //! about one copy of a request, and another copy may have been taken. Only a client that states its
-//! [timeout](super::Header::timeout) gets receipts, because older clients do not know them.
+//! [timeout](super::Header::timeout) gets receipts.
 
 use std::time::Duration;
 

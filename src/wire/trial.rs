@@ -1,8 +1,7 @@
 //! Tries out what a change of members will depend on, before the change is made.
 //!
-//! A tool names the new addresses to all roles. Each role looks them up itself, and sends a probe there, from a socket
-//! like those of the protocol's messages. The role at the address tells the tool whose probes have arrived. An answer
-//! to a probe would prove less: a firewall lets answers through where it drops everything else.
+//! A tool names the new addresses to all roles. Each role looks them up itself, and sends a probe there. The role at the
+//! address tells the tool whose probes have arrived.
 
 use serde::{Deserialize, Serialize};
 use synod_paxos::AcceptorId;
@@ -49,22 +48,19 @@ impl Room {
 
 #[cfg(test)]
 mod tests {
-    use synod_base::codec;
-
     use super::*;
     use crate::wire::gossip::GossipMessage;
     use crate::wire::keys::Access;
     use crate::wire::{Header, encode_one, open};
 
     #[test]
-    fn a_trial_follows_the_fields_of_0_1_2_and_needs_the_key_of_a_member() {
+    fn a_trial_needs_the_key_of_a_member() {
         let trial = Some(Trial::Ask { number: 1, addresses: vec!["node4:7101".to_owned()] });
         let plain = GossipMessage { asks: true, ..GossipMessage::default() };
         for gossip in [plain.clone(), GossipMessage { trial, ..plain.clone() }] {
             let frame = encode_one(Header::NOBODYS, &gossip).unwrap();
             let frame = open(&frame).unwrap();
             assert_eq!(frame.message::<GossipMessage>().unwrap(), gossip);
-            assert_eq!(codec::take::<GossipMessage>(&mut frame.body()).unwrap(), plain);
             assert_eq!(Access::Writer.permits(&frame), gossip.trial.is_none());
         }
     }

@@ -21,8 +21,12 @@ use crate::fixtures::common::{Cluster as Members, Temporary};
 use crate::member::Member;
 use crate::membership::identity::ClusterIdentity;
 use crate::membership::party::Party;
+use crate::net::pump::Source;
+use crate::net::udp::{Transport, Udp};
+use crate::wire::keys::Keyring;
 use crate::wire::me::Me;
 use crate::wire::{Header, encode_one};
+use synod_paxos::limits::MAX_DATAGRAM;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -203,7 +207,9 @@ fn headers(cluster: &Cluster, handle: &DemoMember) -> [Header; 2] {
 
 fn bombard(cluster: &Cluster, seed: u64) {
     let mut random = fastrand::Rng::with_seed(seed);
-    for handle in &cluster.handles {
+    let is_reached =
+        |handle: &&DemoMember| handle.counts().is_none() || !handle.name.starts_with('C');
+    for handle in cluster.handles.iter().filter(is_reached) {
         let frames: Vec<Vec<u8>> = headers(cluster, handle)
             .into_iter()
             .flat_map(|header| {
@@ -212,23 +218,62 @@ fn bombard(cluster: &Cluster, seed: u64) {
             .collect();
         let noticed =
             || handle.counts().map(|counts| counts.malformed + counts.rejected + counts.foreign);
-        salvo(handle.address, || hostile(&mut random, &frames), noticed);
+        let keys = handle.counts().map(|_| &cluster.keys);
+        salvo(Sender::new(handle.address, keys), || hostile(&mut random, &frames), noticed);
     }
 }
 
-/// Sends datagrams to one port. If `taken` reports how many datagrams the receiver has handled, the function waits for
-/// the receiver.
-fn salvo(to: SocketAddr, mut next: impl FnMut() -> Vec<u8>, taken: impl Fn() -> Option<u64>) {
-    let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    crate::system::sockets::allow_large_datagrams(&socket2::SockRef::from(&socket)).unwrap();
+/// A socket that sends any bytes to one port.
+enum Sender {
+    /// Stateright's runtime takes plain datagrams.
+    Plain(UdpSocket, SocketAddr),
+    Quic(Arc<Udp>),
+}
+
+impl Sender {
+    const RECEIVER: Party = Party::Leader(LeaderId(0));
+
+    fn new(to: SocketAddr, keys: Option<&Arc<Keyring>>) -> Self {
+        let Some(keys) = keys else {
+            let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+            crate::system::sockets::allow_large_datagrams(&socket2::SockRef::from(&socket))
+                .unwrap();
+            return Sender::Plain(socket, to);
+        };
+        let socket = Udp::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap().with_keys(keys, None);
+        socket.addresses().place(Sender::RECEIVER, to);
+        Sender::Quic(Arc::new(socket))
+    }
+
+    fn send(&self, bytes: &[u8]) {
+        match self {
+            Sender::Plain(socket, to) => drop(socket.send_to(bytes, to).unwrap()),
+            Sender::Quic(socket) => socket.send(Sender::RECEIVER.id().unwrap(), bytes).unwrap(),
+        }
+    }
+
+    /// Lets QUIC go on, and drops the answers.
+    fn pause(&self) {
+        if let Sender::Quic(socket) = self {
+            let mut buffer = vec![0; MAX_DATAGRAM + 1];
+            socket.run_timers();
+            let received = socket.receive_before(&mut buffer, Instant::now()).unwrap();
+            socket.admit(received, &buffer, &mut Vec::new());
+        }
+        std::thread::yield_now();
+    }
+}
+
+/// If `taken` reports how many datagrams the receiver has handled, the function waits for the receiver.
+fn salvo(sender: Sender, mut next: impl FnMut() -> Vec<u8>, taken: impl Fn() -> Option<u64>) {
     for volley in 0..SALVO / VOLLEY {
         for _ in 0..VOLLEY {
-            socket.send_to(&next(), to).unwrap();
+            sender.send(&next());
         }
-        let enough = || taken().is_none_or(|taken| taken >= (volley + 1) * VOLLEY / 2);
+        let enough = || taken().is_none_or(|taken| taken >= (volley + 1) * VOLLEY * 3 / 4);
         let start = Instant::now();
         while !enough() && start.elapsed() < Duration::from_millis(100) {
-            std::thread::yield_now();
+            sender.pause();
         }
     }
 }
@@ -251,7 +296,9 @@ fn hostile_datagrams_do_no_harm_under_the_pump() {
     let config = Config { commands, ..Config::default() };
     let cluster = Cluster::start(&config).unwrap();
     bombard(&cluster, 1);
-    for handle in cluster.handles.iter().filter(|handle| !handle.has_failed()) {
+    // Nobody can dial the client, which comes last.
+    let (_, members) = cluster.handles.split_last().unwrap();
+    for handle in members.iter().filter(|handle| !handle.has_failed()) {
         let name = &handle.name;
         // On a busy machine, a member may still have datagrams in its queue.
         let start = Instant::now();
@@ -319,6 +366,7 @@ fn poisoned_commands_leave_a_store_that_answers() {
     assert!(beyond.entries.is_empty());
 
     let mut random = fastrand::Rng::with_seed(3);
+    let keys = cluster.config.client_keys().unwrap();
     let me = Me::new(Party::Client, Arc::new(cluster.config.identity()));
     let leaders = cluster.config.members.iter().filter_map(|member| member.leader.as_ref());
     let leaders = (0..).zip(leaders.map(|address| address.resolve().unwrap()));
@@ -339,7 +387,9 @@ fn poisoned_commands_leave_a_store_that_answers() {
         };
         let mut roles = cluster.members.iter().flat_map(Member::roles);
         let role = roles.find(|it| it.running.address() == leader).unwrap();
-        salvo(leader, next, || Some(role.running.counters().read().received));
+        salvo(Sender::new(leader, Some(&keys)), next, || {
+            Some(role.running.counters().read().received)
+        });
         let (reply, applied) = ask(KvCommand::Get { key: key.clone() });
         assert_eq!(reply, Some(KvReply::Value(Some(value.clone()))));
         if count >= 3 && applied > SALVO / 4 {

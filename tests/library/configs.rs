@@ -5,8 +5,8 @@ use synod_paxos::limits::MAX_DATAGRAM;
 use synod_paxos::{Limits, Quorums, Timing};
 
 use crate::config::{Address, ClusterConfig, ConfigError, MAX_FILE, MAX_MEMBERS, MemberConfig};
-use crate::net::udp::{PATH, loopback_path};
-use crate::wire::fragments::LEAST_PATH;
+use crate::net::quic::USUAL_PACKET;
+use crate::net::udp::loopback_path;
 
 fn parse(text: &str) -> Result<ClusterConfig, ConfigError> {
     text.parse()
@@ -38,7 +38,7 @@ acceptor = '[::1]:7102'
 #[test]
 fn each_error_names_a_line_and_a_remedy() {
     parse(GOOD).unwrap();
-    let bad: [(&str, &str, usize, &str); 27] = [
+    let bad: [(&str, &str, usize, &str); _] = [
         ("id = '0123456789abcdef0123456789abcdef'\n", "", 1, "add this line to the file"),
         ("'0123456789abcdef", "'123456789abcdef", 2, "32 hexadecimal digits"),
         ("cluster = 'c'", "cluster = 'a b'", 1, "up to 32 letters"),
@@ -52,10 +52,6 @@ fn each_error_names_a_line_and_a_remedy() {
         ("'[::1]:7102'", "'[::1]:0'", 10, "is no address"),
         ("'localhost:7101'", "'local host:7101'", 6, "is no address"),
         ("'localhost:7101'", "'127.000.000.010:7101'", 6, "leading zeros, which many systems"),
-        ("'localhost:7101'", "'127.000.000.010:7101'", 6, "write 127.0.0.10"),
-        ("'localhost:7101'", "'010.0.0.1:7101'", 6, "write 10.0.0.1"),
-        ("'localhost:7101'", "'0x7f.01:7101'", 6, "write four decimal numbers"),
-        ("'localhost:7101'", "'21307064330:7101'", 6, "write four decimal numbers"),
         ("'localhost:7101'", "'\u{ff11}27.0.0.1:7101'", 6, "\\u{ff11}27.0.0.1:7101' is no address"),
         ("acceptor = '[::1]:7102'", "", 8, "has no role"),
         ("acceptor = ", "leader = ", 11, "no member is acceptor"),
@@ -101,7 +97,7 @@ fn a_file_is_read_as_editors_save_it_or_the_line_is_named() {
     let latin: Vec<u8> = format!("{GOOD}{commented}").chars().map(|c| c as u8).collect();
     let error = read(&latin).unwrap_err();
     assert_eq!(error.line, GOOD.lines().count() + 1);
-    assert!(error.what.contains("byte fc is not UTF-8 here: save the file"), "{error}");
+    assert!(error.what.contains("is not UTF-8: save the file"), "{error}");
     let unmarked = read(&wide(GOOD, u16::to_le_bytes)).unwrap_err();
     assert!(unmarked.line == 1 && unmarked.what.contains("save the file"), "{unmarked}");
     let long = wide(&format!("{marked}{}", "#".repeat(MAX_FILE / 2)), u16::to_le_bytes);
@@ -171,14 +167,6 @@ fn hosts_may_be_names_and_addresses_of_both_kinds() {
         ("1.example.org:80", true),
         ("node.1:80", true),
         ("0xbad.example:80", true),
-        ("127.01:80", false),
-        ("127.16777216:80", false),
-        ("256.1:80", false),
-        ("1.2.3.4.0:80", false),
-        ("4294967296:80", false),
-        ("0x:80", false),
-        ("127.0.0.1.:80", false),
-        ("256.0.0.1:80", false),
         ("[::1:7]:x", false),
         ("[nonsense]:7", false),
         (":7", false),
@@ -191,19 +179,9 @@ fn hosts_may_be_names_and_addresses_of_both_kinds() {
 }
 
 #[test]
-fn a_short_address_with_one_meaning_is_read_as_the_system_reads_it() {
-    for (host, meant) in [
-        ("127.1", "127.0.0.1"),
-        ("127.2.258", "127.2.1.2"),
-        ("2130706433", "127.0.0.1"),
-        ("0X7F000001", "127.0.0.1"),
-        ("0x7f.0.0.0xa", "127.0.0.10"),
-    ] {
-        let text = ClusterConfig::sample("c", 1, 7101).unwrap().replace("127.0.0.1", host);
-        let config: ClusterConfig = text.parse().unwrap();
-        let leader = config.members[0].leader.as_ref().unwrap();
-        assert_eq!((leader.to_string(), leader.is_loopback()), (format!("{meant}:7101"), true));
-    }
+fn a_short_address_is_read_as_the_system_reads_it() {
+    let resolved = "127.1:7101".parse::<Address>().unwrap().resolve().unwrap();
+    assert_eq!(resolved.to_string(), "127.0.0.1:7101");
 }
 
 const BOTH: &str = "cluster = 'c'
@@ -270,16 +248,16 @@ fn members_that_cannot_reach_one_another_are_refused() {
 /// fits into an Ethernet frame.
 #[test]
 fn the_length_of_datagrams_depends_on_where_the_members_are() {
-    let path = |text: &str| parse(text).unwrap().path();
+    let path = |text: &str| parse(text).unwrap().max_packet();
     let local = ClusterConfig::sample("local", 3, 7101).unwrap();
     assert_eq!(path(&local), loopback_path());
-    assert_eq!(path(&local.replace("127.0.0.1:7104", "node-2:7104")), PATH);
-    assert_eq!(path(&local.replace("127.0.0.1", "192.0.2.1")), PATH);
+    assert_eq!(path(&local.replace("127.0.0.1:7104", "node-2:7104")), USUAL_PACKET);
+    assert_eq!(path(&local.replace("127.0.0.1", "192.0.2.1")), USUAL_PACKET);
     let with = |bytes: usize| format!("{local}[network]\ndatagram = {bytes}\n");
-    for bytes in [LEAST_PATH, LEAST_PATH + 1, 9000, MAX_DATAGRAM - 1, MAX_DATAGRAM] {
+    for bytes in [512, 513, 9000, MAX_DATAGRAM - 1, MAX_DATAGRAM] {
         assert_eq!(path(&with(bytes)), bytes);
     }
-    for bytes in [0, LEAST_PATH - 1, MAX_DATAGRAM + 1] {
+    for bytes in [0, 511, MAX_DATAGRAM + 1] {
         assert!(parse(&with(bytes)).unwrap_err().what.contains("take 512 to 65507"));
     }
 }
@@ -294,7 +272,7 @@ fn the_file_for_several_machines_is_a_cluster() {
         let machines = hosts.map(|host| (at(host, 7101), at(host, 7102)));
         let text = ClusterConfig::sample_on("prod", &machines).unwrap();
         let config = parse(&text).unwrap_or_else(|error| panic!("{error}: {text}"));
-        assert_eq!(config.path(), PATH, "datagrams for machines");
+        assert_eq!(config.max_packet(), USUAL_PACKET, "datagrams for machines");
         assert_eq!(config.timing.election.clone().unwrap().start.as_millis(), 1000);
         assert_eq!(config.members[2].name, "n3");
         assert_eq!(config.members[2].acceptor.as_ref().unwrap(), &at(hosts[2], 7102));

@@ -13,16 +13,15 @@ use crate::model::simulation::repeatable::Repeatable::{self, *};
 
 const KINDS: [Repeatable; 7] = [Prepare, Promise, Proposal, Vote, Heartbeat, Question, Answer];
 
-fn patient(is_encrypted: bool) -> Settings {
-    let encrypted_from = is_encrypted.then_some(0);
-    Settings { is_patient: true, has_keys: is_encrypted, encrypted_from, ..members(3) }
+fn patient(has_quic: bool) -> Settings {
+    Settings { is_patient: true, has_quic, ..members(3) }
 }
 
 /// The primary is cut off again and again, and the others elect a new one on lossy links.
 #[test]
 fn each_kind_of_message_is_heard_after_it_was_lost() {
-    for is_encrypted in [false, true] {
-        let mut cluster = Script::new(patient(is_encrypted));
+    for has_quic in [false, true] {
+        let mut cluster = Script::new(patient(has_quic));
         cluster.primary();
         cluster.add_load(20 * MILLI);
         for _ in 0..4 {
@@ -39,7 +38,7 @@ fn each_kind_of_message_is_heard_after_it_was_lost() {
         }
         cluster.finish();
         let heard_late = &cluster.world.checkers.delivery.heard_late;
-        assert_eq!(*heard_late, BTreeSet::from(KINDS), "encrypted: {is_encrypted}");
+        assert_eq!(*heard_late, BTreeSet::from(KINDS), "QUIC: {has_quic}");
     }
 }
 

@@ -24,16 +24,18 @@ use crate::membership::identity::ClusterId;
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::net::pump::Received;
-use crate::status::Report;
+use crate::net::quic::Ways;
 use crate::wire::me::Me;
 use crate::wire::notice::Notice;
 use crate::wire::receipt::Receipt;
 use crate::wire::{Framed, Kind, encode_one, open};
 
 fn config() -> ClusterConfig {
-    let config = ClusterConfig::sample("hand-made", 3, 7101).unwrap().parse().unwrap();
+    let mut config: ClusterConfig =
+        ClusterConfig::sample("hand-made", 3, 7101).unwrap().parse().unwrap();
     // The sample has a random id, but the test needs a fixed one.
-    ClusterConfig { id: ClusterId(1), ..config }
+    config.id = ClusterId(1);
+    config
 }
 
 type Sent = (Duration, LeaderId, Vec<Message>);
@@ -48,8 +50,6 @@ struct Leaders {
     primary: Option<LeaderId>,
     /// False if the primary receives requests, but does not answer them.
     answers: bool,
-    /// True if the leaders are of 0.1.3: they drop probes, and answer each question about their status.
-    are_older: bool,
     without_address: BTreeSet<LeaderId>,
     cut_off: BTreeSet<LeaderId>,
     sent: Vec<Sent>,
@@ -76,7 +76,6 @@ impl HandMade {
             clock: VirtualClock::default(),
             primary: Some(LeaderId(0)),
             answers: true,
-            are_older: false,
             without_address: BTreeSet::new(),
             cut_off: BTreeSet::new(),
             sent: Vec::new(),
@@ -119,7 +118,6 @@ impl Leaders {
             Message::Open { number } => {
                 Some(Message::Opened(ClientId { lease_start: end, number }))
             }
-            Message::Request(probe) if self.are_older && probe.view().is_local_read() => None,
             Message::Request(Command { id, .. }) if self.answers && id.is_read() => {
                 Some(Message::Refused { id, reason: Refusal::Forgotten })
             }
@@ -144,9 +142,6 @@ impl Link for HandMade {
         let Party::Leader(leader) = to else { panic!("{to} is no leader") };
         let opened = open(frame).unwrap();
         if opened.kind == Kind::StatusRequest {
-            if self.0.lock().unwrap().are_older {
-                self.say(to, &Report::Digest(Instance(u64::MAX), None));
-            }
             return Ok(());
         }
         let messages: Vec<Message> = opened.messages().unwrap();
@@ -188,11 +183,11 @@ impl Link for HandMade {
         Ok(Received::one(bytes.len(), SocketAddr::from(([192, 0, 2, 1], 1))))
     }
 
-    fn address(&self, of: Party) -> Option<SocketAddr> {
+    fn addresses(&self, of: Party) -> Ways {
         let leaders = self.0.lock().unwrap();
         let is_known = |leader| !leaders.without_address.contains(&leader);
         let known = matches!(of, Party::Leader(leader) if is_known(leader));
-        known.then(|| SocketAddr::from(([192, 0, 2, 1], 1)))
+        known.then(|| SocketAddr::from(([192, 0, 2, 1], 1))).into_iter().collect()
     }
 }
 
@@ -441,34 +436,6 @@ fn requests_that_are_given_up_end_at_once() {
     assert_eq!(leaders.0.lock().unwrap().clock.elapsed(), Duration::from_millis(1));
 }
 
-/// One lost datagram loses a whole wide frame.
-#[test]
-fn requests_share_several_datagrams_except_for_a_while_after_a_retry() {
-    let (leaders, config) = (HandMade::new(), ClusterConfig { datagram: Some(512), ..config() });
-    let environment = environment(&leaders.0.lock().unwrap().clock, 1);
-    let mut driver =
-        Driver::new(Arc::new(Net::over(Box::new(leaders.clone()), &config, environment)), &config);
-    let keys: Vec<_> = (0..50).map(|_| driver.new_session().unwrap()).collect();
-    let most_in_a_frame = |driver: &mut Driver| {
-        leaders.0.lock().unwrap().sent.clear();
-        keys.iter().for_each(|key| propose(driver, *key, LONG));
-        ends(driver, keys.len());
-        let sent = &leaders.0.lock().unwrap().sent;
-        sent.iter().map(|it| it.2.iter().filter(|it| is_request(it)).count()).max().unwrap()
-    };
-    // The first requests wait for their leases, which come one by one.
-    most_in_a_frame(&mut driver);
-    assert_eq!(most_in_a_frame(&mut driver), keys.len());
-    leaders.0.lock().unwrap().answers = false;
-    outcome(&mut driver, keys[0], 2 * patience());
-    leaders.0.lock().unwrap().answers = true;
-    most_in_a_frame(&mut driver);
-    assert!(most_in_a_frame(&mut driver) <= 512 / 25);
-    rest(&mut driver, Duration::from_secs(2));
-    most_in_a_frame(&mut driver);
-    assert_eq!(most_in_a_frame(&mut driver), keys.len());
-}
-
 const MILLI: Duration = Duration::from_millis(1);
 
 /// Proposes this number of commands of this size.
@@ -552,18 +519,6 @@ fn a_lost_command_is_repeated_alone_once_a_later_one_or_a_probe_is_answered() {
         let sent = leaders.sent(is_request);
         assert_eq!((sent.len(), sent.last()), (count + 1, Some(&(patience(), LeaderId(0)))));
     }
-}
-
-#[test]
-fn a_lost_command_is_repeated_for_leaders_that_know_no_probes() {
-    let leaders = HandMade::new();
-    leaders.0.lock().unwrap().losses = 1;
-    leaders.0.lock().unwrap().are_older = true;
-    let (mut driver, keys) = driver(&leaders, 1);
-    propose_many(&mut driver, keys[0], (1, 32_000), LONG);
-    assert!(are_done(&ends(&mut driver, 1)));
-    let (last_sent_at, _) = *leaders.sent(is_request).last().unwrap();
-    assert!(last_sent_at <= 3 * patience(), "{last_sent_at:?}");
 }
 
 #[test]

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -28,11 +27,10 @@ use crate::status::{Report, StatusRequest};
 use crate::storage::journal::disk::{JournalError, create, inspect};
 use crate::storage::journal::identity::{JournalId, Label};
 use crate::storage::journal::segment::SMALLEST_SEGMENT;
-use crate::wire::fragments::{Assembly, LEAST_PATH, cut};
 use crate::wire::gossip::GossipMessage;
 use crate::wire::notice::Notice;
 use crate::wire::reference::Reference;
-use crate::wire::{Framed, HEADER, Header, WireError, encode_one, open};
+use crate::wire::{Framed, Header, WireError, encode_one, open};
 
 /// The maximum number of allocated bytes for each input byte. A no-op takes one byte in a page, but about eighty bytes
 /// in memory. A growing list allocates up to four times its size.
@@ -308,7 +306,6 @@ fn targets(samples: &Samples) -> Vec<Target> {
             let known = Membership::from(&crate::fixtures::common::identity().cluster);
             Read::of(GossipMessage::take(&mut bytes).ok().and_then(|it| it.news(&known)))
         }),
-        part(&samples.messages),
         // An empty store needs memory too.
         Target {
             fixed: 512,
@@ -410,33 +407,6 @@ fn framed<T: Framed>(name: &'static str, weight: u32, samples: &[T]) -> Target {
         Err(_) => Read::Outside,
     };
     Target { name, weight, bodies, wrap: Box::new(wrap), read: Box::new(read), fixed: 0 }
-}
-
-/// Creates a target that reads one of two parts of a frame. The first part has already arrived.
-fn part(samples: &[Message]) -> Target {
-    let parts = |sample| {
-        let frame = encode_one(Header::NOBODYS, sample).unwrap();
-        cut(&frame, frame.len().div_ceil(2).max(LEAST_PATH)).unwrap()
-    };
-    let large = |sample: &&Message| encoded(*sample).len() > LEAST_PATH;
-    let parts: Vec<_> =
-        samples.iter().filter(large).map(parts).filter(|it| it.len() == 2).collect();
-    let first = parts[0][0].clone();
-    let header = first[4..HEADER].to_vec();
-    let bodies = parts.iter().flatten().map(|part| part[HEADER..].to_vec()).collect();
-    let wrap = move |body: &[u8]| [&crc(&[&header, body])[..], &header, body].concat();
-    let read = move |bytes: &[u8]| {
-        let (from, now) = (SocketAddr::from(([192, 0, 2, 1], 1)), Instant::now());
-        let mut assembly = Assembly::default();
-        assembly.add(from, &open(&first).unwrap(), now).unwrap();
-        match open(bytes).and_then(|opened| assembly.add(from, &opened, now)) {
-            Ok(_) => Read::Accepted,
-            Err(WireError::Fragment | WireError::Short(_)) => Read::Refused,
-            Err(_) => Read::Outside,
-        }
-    };
-    let (wrap, read) = (Box::new(wrap), Box::new(read));
-    Target { name: "part", weight: 40, bodies, wrap, read, fixed: 1 << 17 }
 }
 
 fn votes(messages: &[Message]) -> Vec<Reference> {

@@ -10,11 +10,11 @@ use synod_machine::kv::KvCommand;
 use synod_paxos::{Command, Message};
 
 use super::script::{MILLI, NO_SNAPSHOTS, SECOND, Script, members, three_with};
-use crate::env::buggify::{Buggify, Site};
 use crate::fixtures::common::first_request;
 use crate::fixtures::machines::salted;
 use crate::host::readers::{Failure, Wanted};
 use crate::model::simulation::cluster::machines::Program;
+use crate::model::simulation::cluster::settings::{Machine, Settings, Uplink};
 use crate::status::{Report, RoleFinding};
 use crate::storage::snapshots::Transfer;
 use crate::*;
@@ -42,7 +42,7 @@ fn salt(mut cluster: Script, salts: [u64; 3]) -> Script {
 /// Returns what the leader of this member reports, apart from good news.
 fn findings_of(cluster: &mut Script, member: usize) -> Vec<RoleFinding> {
     let findings = cluster.reports(member).into_iter().find_map(|report| match report {
-        Report::Findings(findings) => Some(findings),
+        Report::Noticed(noticed) => Some(noticed.findings),
         _ => None,
     });
     let mut findings = findings.expect("the leader answers");
@@ -75,7 +75,7 @@ fn a_member_behind_a_narrow_link_says_so_until_it_has_caught_up() {
     assert_eq!(findings(&mut cluster, ALL), NONE);
     cluster.pass(2 * SECOND);
     assert_eq!(findings(&mut cluster, ALL), ["n3 behind/stuck"]);
-    assert!(findings_of(&mut cluster, 2)[0].words.contains("`datagram`"));
+    assert!(findings_of(&mut cluster, 2)[0].words.contains("large packets"));
     cluster.narrow.clear();
     cluster.pass(500 * MILLI);
     assert_eq!(findings(&mut cluster, ALL), NONE);
@@ -83,22 +83,25 @@ fn a_member_behind_a_narrow_link_says_so_until_it_has_caught_up() {
 
 #[test]
 fn a_member_that_catches_up_from_below_the_trim_point_for_long_reports_nothing() {
-    let mut settings = members(3);
+    let mut settings = Settings { has_quic: true, ..members(3) };
+    settings.machines[2] = Machine::LEADER;
     settings.limits.snapshot = 100_000;
-    settings.network.delay = 40 * MILLI;
-    settings.buggify = Buggify::of([Site::ShortTransfers]);
+    settings.network.uplink = Some(Uplink { megabits_per_second: 5, queue: 50 * MILLI });
     let mut cluster = Script::new(settings);
     cluster.elect(0);
     cluster.kill(2);
-    for key in 0..380_u16 {
+    for key in 0..200_u16 {
         let put = KvCommand::Put { key: key.to_be_bytes().into(), value: vec![0; 30_000] };
         assert!(cluster.ask(&put.encode().unwrap()).is_some());
     }
     cluster.start(2);
-    cluster.pass(300 * MILLI);
+    // The first question waits for a handshake.
+    cluster.reports(2);
+    cluster.pass(SECOND);
+    cluster.reports(2);
     let mut lacks_trimmed_for = Duration::ZERO;
     let deadline = cluster.now() + 120 * SECOND;
-    while cluster.members[2].leader().is_none_or(|leader| leader.executor().count() < 380) {
+    while cluster.members[2].leader().is_none_or(|leader| leader.executor().count() < 200) {
         let before = cluster.now();
         assert!(before < deadline, "the member does not catch up");
         assert_eq!(findings(&mut cluster, &[2]), NONE);

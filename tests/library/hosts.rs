@@ -22,7 +22,6 @@ use synod_paxos::{
 
 use super::peers::{ACCEPTOR, Frames, LEADER, Peers, Wire, received};
 use super::snapshots::{Gate, Incremental, numbered_put, stored};
-use crate::compat::HostError;
 use crate::env::Environment;
 use crate::env::folder::Directory;
 use crate::fixtures::common::{
@@ -30,13 +29,13 @@ use crate::fixtures::common::{
 };
 use crate::host::actor::HostedActor;
 use crate::host::admission::{Admission, OpenedJournal};
+use crate::host::error::HostError;
 use crate::host::handshake::Handshake;
 use crate::host::prepared::Prepared;
 use crate::host::snapshots::Snapshots;
 use crate::host::stop::Stop;
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::environment::{Disks, Seeded, VirtualClock};
-use crate::net::udp::Network;
 use crate::status::{Report, StatusRequest};
 use crate::storage::journal::identity::{JournalId, Label};
 use crate::storage::journal::peers::{Peers as PeersFile, Remembered};
@@ -428,19 +427,18 @@ fn a_turn_with_many_short_requests_sends_its_answers_before_they_pile_up() {
 
 #[test]
 fn a_client_gets_wide_frames_only_while_it_sends_them() {
-    let network = Network { datagram: 512, ..Network::default() };
-    let mut peers = Peers::on(Wire { network, ..Wire::default() }, prepared_follower());
+    let mut peers = Peers::of(prepared_follower());
     let request = |sequence| {
         let id = RequestId { client: ClientId::original(u128::MAX / 3), sequence };
         Message::Request(Command { id, acknowledged: 0, payload: [][..].into() })
     };
     let (header, requests) =
-        (me(Party::Client).header(leader(1), 0), (0..60).map(request).collect::<Vec<_>>());
+        (me(Party::Client).header(leader(1), 0), (0..120).map(request).collect::<Vec<_>>());
     let mut answering_frames = |each| {
         peers.turn(requests.chunks(each).map(|it| from(header, it)).collect());
         peers.sent().iter().filter(|it| matches!(it, (Party::Client, _))).count()
     };
-    assert_eq!([60, 10, 60].map(&mut answering_frames), [1, 3, 1]);
+    assert_eq!([120, 10, 120].map(&mut answering_frames), [1, 3, 1]);
 }
 
 /// While a follower fetches a snapshot, it learns decrees after that snapshot. After each turn, debug builds check that
@@ -835,25 +833,10 @@ fn leaders_with_different_histories_report_different_digests() {
 }
 
 #[test]
-fn the_key_of_a_client_does_not_speak_for_a_member_even_in_parts() {
+fn the_key_of_a_client_does_not_speak_for_a_member() {
     let mut peers = acceptor_with(MemoryJournal::default());
-    let whole = datagram(0, &vec![prepare(0); 200]);
-    let parts = crate::wire::fragments::cut(&whole.bytes, 512).unwrap();
-    let disguised = parts.iter().map(|part| {
-        let mut part = part.clone();
-        part[6..26].copy_from_slice(
-            &from(me(Party::Client).header(ACCEPTOR, 0), &[prepare(0)]).bytes[6..26],
-        );
-        let checksum = crc32fast::hash(&part[4..]);
-        part[..4].copy_from_slice(&checksum.to_le_bytes());
-        part
-    });
-    for frames in [vec![whole.bytes.clone()], disguised.collect()] {
-        for access in [Access::Reader, Access::Writer, Access::Member] {
-            peers.turn(
-                frames.iter().map(|it| Datagram { access, ..received(it.clone()) }).collect(),
-            );
-            assert_eq!(peers.sent().is_empty(), access < Access::Member);
-        }
+    for access in [Access::Reader, Access::Writer, Access::Member] {
+        peers.turn(vec![Datagram { access, ..datagram(0, &[prepare(0)]) }]);
+        assert_eq!(peers.sent().is_empty(), access < Access::Member);
     }
 }

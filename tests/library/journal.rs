@@ -11,9 +11,9 @@ use proptest::prelude::*;
 use synod_paxos::limits::{MAX_COMMAND, MAX_DATAGRAM};
 use synod_paxos::{Ballot, Decree, Instance, LeaderId, Record, Standing, Vote};
 
-use crate::compat::HostError;
 use crate::env::folder::{Directory, Folder};
 use crate::fixtures::common::{Temporary, identity, new_journal, open, vote};
+use crate::host::error::HostError;
 use crate::model::simulation::cluster::disk::{Disk, SECTOR};
 use crate::storage::journal::Journal;
 use crate::storage::journal::disk::{DiskJournal, JournalError, create, inspect};

@@ -19,10 +19,10 @@ use crate::client::driver::ClientError;
 use crate::client::health::judge;
 use crate::client::status_client::StatusClient;
 use crate::client::{Client, MOST_BYTES, MOST_REQUESTS, Pending, SharedClient};
-use crate::compat::HostError;
 use crate::env::SystemRandom;
 use crate::fixtures::common::{Cluster, Temporary, alone, three_members};
 use crate::fixtures::machines::{Bank, Diary, Touchy, WELL};
+use crate::host::error::HostError;
 use crate::member::{Conditions, Member};
 use crate::membership::party::Party;
 use crate::net::lossy::Losses;
@@ -95,13 +95,13 @@ fn a_machine_sees_the_same_place_and_time_after_a_restart() {
     }
 }
 
-/// With keys, the roles of the lone founder reach each other by a connection of their socket to itself.
 #[test]
 fn members_whose_roles_share_a_port_grow_from_one_to_three() {
     for has_keys in [false, true] {
-        let ports = three_members("ports").members.into_iter();
-        let members: Vec<_> =
-            ports.map(|it| crate::MemberConfig { acceptor: it.leader.clone(), ..it }).collect();
+        let mut members = three_members("ports").members;
+        for member in &mut members {
+            member.acceptor = member.leader.clone();
+        }
         let port = members[0].leader.as_ref().unwrap().port();
         let file = crate::ClusterConfig::sample_at("shared", 1, || port).unwrap();
         let mut config: crate::ClusterConfig = file.parse().unwrap();

@@ -19,26 +19,29 @@ fn send_large_puts(cluster: &mut Script, count: usize) {
     cluster.world.clients.own[client].given.extend(vec![put; count]);
 }
 
-/// Returns the number of datagrams that arrive until this number of requests is done.
-fn datagrams_until_done(cluster: &mut Script, count: usize) -> u64 {
-    let before = cluster.statistics.datagrams;
+/// Returns the number of bytes that are sent until this number of requests is done.
+fn bytes_until_done(cluster: &mut Script, count: usize) -> u64 {
+    let sent = |cluster: &Script| {
+        cluster.statistics.bytes_from_clients + cluster.statistics.bytes_between_members
+    };
+    let before = sent(cluster);
     cluster.until(|cluster| cluster.done().count() == count);
-    cluster.statistics.datagrams - before
+    sent(cluster) - before
 }
 
 #[test]
 fn a_retry_timer_that_expires_early_repeats_no_large_put() {
-    let datagrams = |buggify| {
+    let bytes = |buggify| {
         let mut settings = Settings { buggify, ..members(3) };
         settings.network.delay = 5 * MILLI;
         let mut cluster = Script::new(settings);
         cluster.elect(0);
         send_large_puts(&mut cluster, 20);
-        datagrams_until_done(&mut cluster, 20)
+        bytes_until_done(&mut cluster, 20)
     };
-    let usual = datagrams(Buggify::NONE);
-    let hasty = datagrams(Buggify::of([Site::HastyRetries]));
-    assert!(hasty < usual * 5 / 4, "{hasty} datagrams instead of {usual}");
+    let usual = bytes(Buggify::NONE);
+    let hasty = bytes(Buggify::of([Site::HastyRetries]));
+    assert!(hasty < usual * 5 / 4, "{hasty} bytes instead of {usual}");
 }
 
 #[test]
@@ -46,7 +49,7 @@ fn large_puts_follow_a_failover_at_once_and_do_not_go_round_the_leaders() {
     let mut cluster = Script::new(members(3));
     cluster.elect(0);
     send_large_puts(&mut cluster, 8);
-    let usual = datagrams_until_done(&mut cluster, 8);
+    let usual = bytes_until_done(&mut cluster, 8);
 
     let client = cluster.world.clients.own.last_mut().unwrap();
     client.given.extend(client.exchanges.iter().map(|exchange| exchange.command.clone()));
@@ -54,10 +57,10 @@ fn large_puts_follow_a_failover_at_once_and_do_not_go_round_the_leaders() {
     let now = cluster.now();
     cluster.kill(0);
     cluster.wake_client(place, now);
-    let with_failover = datagrams_until_done(&mut cluster, 16);
+    let with_failover = bytes_until_done(&mut cluster, 16);
     let (elected_at, _) = *cluster.elections().last().unwrap();
     assert!(elected_at > now && cluster.now() < elected_at + 40 * MILLI, "{:?}", cluster.now());
-    assert!(with_failover < 2 * usual, "{with_failover} datagrams instead of {usual}");
+    assert!(with_failover < 2 * usual, "{with_failover} bytes instead of {usual}");
 }
 
 /// Takes any command, and counts its queries.
@@ -90,7 +93,7 @@ fn a_client_that_looks_for_the_primary_asks_no_state_machine() {
     let mut cluster = Script::new(three_with(3, NO_SNAPSHOTS, NeverRead));
     cluster.elect(0);
     send_large_puts(&mut cluster, 1);
-    datagrams_until_done(&mut cluster, 1);
+    bytes_until_done(&mut cluster, 1);
     // The tool that has moved the primary has confirmed that by reads.
     let before = QUERIES.load(Ordering::Relaxed);
     let client = cluster.world.clients.own.last_mut().unwrap();
@@ -99,7 +102,7 @@ fn a_client_that_looks_for_the_primary_asks_no_state_machine() {
     let now = cluster.now();
     cluster.kill(0);
     cluster.wake_client(place, now);
-    datagrams_until_done(&mut cluster, 2);
+    bytes_until_done(&mut cluster, 2);
     assert_eq!(QUERIES.load(Ordering::Relaxed), before);
 }
 

@@ -23,7 +23,7 @@ use crate::host::stop::Stop;
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::net::pump::Turn;
-use crate::net::udp::{Network, Transport};
+use crate::net::udp::Transport;
 use crate::storage::journal::{Journal, MemoryJournal};
 use crate::wire::datagram::Datagram;
 use crate::wire::me::Me;
@@ -39,18 +39,16 @@ pub(super) type Frames = Vec<(Party, Vec<u8>)>;
 #[derive(Clone, Default)]
 pub(super) struct Wire {
     pub(super) clock: VirtualClock,
-    pub(super) network: Network,
     /// The frames that the test has not taken yet.
     pub(super) sent: Arc<Mutex<Frames>>,
 }
 
 impl Transport for Wire {
-    /// The id of a client is the last byte of its IP address.
     fn id(&self, address: SocketAddr) -> Id {
-        Id::from(usize::from(match address {
-            SocketAddr::V4(address) => address.ip().octets()[3],
-            SocketAddr::V6(address) => address.ip().octets()[15],
-        }))
+        match address {
+            SocketAddr::V4(address) => Id::from(address),
+            SocketAddr::V6(_) => panic!("{address} is no address of these tests"),
+        }
     }
 
     fn send(&self, to: Id, frame: &[u8]) -> io::Result<()> {
@@ -60,10 +58,6 @@ impl Transport for Wire {
         assert!(is_refusal || opened.header.to == Party::of(to), "{:?}", opened.header);
         self.sent.lock().unwrap().push((Party::of(to), frame.to_vec()));
         Ok(())
-    }
-
-    fn network(&self) -> Network {
-        self.network
     }
 }
 

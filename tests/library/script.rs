@@ -23,7 +23,7 @@ use crate::model::simulation::clients::administrator::{Administrator, Plan};
 use crate::model::simulation::clients::client::{Client, Pace};
 use crate::model::simulation::clients::commands::{Commands, Mix};
 use crate::model::simulation::cluster::Cluster;
-use crate::model::simulation::cluster::endpoint::{Sent, messages_in};
+use crate::model::simulation::cluster::endpoint::{Carriage, Sent, messages_in};
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::links::Link;
@@ -338,7 +338,7 @@ impl Script {
         let leader = &cluster.members[member].roles[0];
         let frame = encode_one(header, message).unwrap();
         socket.clock.set(cluster.now());
-        socket.endpoint.send_to(leader.place, None, &frame).unwrap();
+        socket.endpoint.send_to(leader.place, &frame);
         cluster.end_client_turn(socket.place, None);
     }
 
@@ -351,7 +351,7 @@ impl Script {
             let received = endpoint.receive(&mut bytes, clock.now()).unwrap();
             let Received::Datagrams { length, .. } = received else { break };
             bytes.truncate(length);
-            datagrams.push(Sent::plain(self.now(), *place, bytes));
+            datagrams.push(Sent { at: self.now(), to: *place, bytes, by: Carriage::Memory });
         }
         messages_in(&datagrams)
     }

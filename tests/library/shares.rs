@@ -292,7 +292,11 @@ fn a_slow_primary_takes_the_first_request_of_a_client_if_it_can_answer_within_th
         let answers = primary.ask((1..=200).flat_map(of_client).collect()).len();
         let took = primary.peers.wire.clock.elapsed() - began;
         assert!(timeout.is_none_or(|timeout| took <= timeout), "{took:?}");
-        assert_eq!(primary.receipts.is_empty(), timeout.is_none(), "older clients get none");
+        assert_eq!(
+            primary.receipts.is_empty(),
+            timeout.is_none(),
+            "a client without a timeout gets none"
+        );
         answers
     };
     assert!((80..100).contains(&answered(Some(1000 * MILLI))));

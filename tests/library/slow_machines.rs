@@ -75,7 +75,7 @@ fn fall_behind(cluster: &mut Script) {
 
 fn findings(reports: Vec<Report>) -> Vec<String> {
     let all = reports.into_iter().filter_map(|report| match report {
-        Report::Findings(findings) => Some(findings),
+        Report::Noticed(noticed) => Some(noticed.findings),
         _ => None,
     });
     all.flatten().map(|finding| finding.name).collect()

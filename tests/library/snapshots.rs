@@ -203,7 +203,7 @@ fn fetch(giver: &mut Snapshotter, taker: &mut Snapshotter, mut meanwhile: impl F
 #[test]
 fn a_snapshot_stays_while_others_fetch_it() {
     let (from, to) = (machine(), machine());
-    let old = stored(10, 500_000);
+    let old = stored(10, 2_000_000);
     put(&from.shelf, &old);
     let (mut giver, mut taker) = (Snapshotter::new(from.shelf.clone()), Snapshotter::new(to.shelf));
     taker.hear(Id::from(0), giver.offer(Instance(10)).unwrap(), Instance(3)).unwrap();
@@ -456,7 +456,7 @@ fn a_fetched_file_gives_way_to_a_later_one_only_after_its_second_restore_has_fai
         assert_eq!(pair.run(seconds).failures, 1);
         let offer = Transfer::Offer { until: Instance(20), bytes: PIECE };
         pair.taker.hear(Id::from(0), offer, Instance(3)).unwrap();
-        pair.taker.fetch_mut().is_some()
+        pair.taker.progress().is_some_and(|progress| progress.task == Task::Fetch)
     });
     assert_eq!(takes_later_offer, [false, true]);
 }
@@ -585,10 +585,9 @@ fn a_fetch_asks_for_ever_more_pieces_though_the_round_trip_is_long() {
 }
 
 #[test]
-fn after_a_timeout_a_fetch_by_quic_asks_for_all_its_gaps_at_once() {
+fn after_a_timeout_a_fetch_asks_for_all_its_gaps_at_once() {
     let began = Instant::now();
     let mut fetch = fetch_of(8, began);
-    fetch.on_quic();
     let ask = |piece, pieces| Transfer::Ask { until: Instance(9), at: piece * PIECE, pieces };
     assert_eq!(fetch.next_question(began), Some(ask(0, 8)));
     for piece in [1, 4, 6] {
@@ -679,9 +678,9 @@ fn only_a_leader_is_told_that_a_file_is_deleted_while_it_waits_for_pieces() {
 #[test]
 fn offers_do_not_hurry_a_fetch_over_a_slow_link() {
     let began = Instant::now();
-    let mut fetch = fetch_of(20, began);
+    let mut fetch = fetch_of(18, began);
     let mut link = VecDeque::new();
-    for tenths in 1..=2000 {
+    for tenths in 1..=4000 {
         let now = began + tenths * Duration::from_millis(100);
         if let Some(Transfer::Ask { at, pieces, .. }) = fetch.next_question(now) {
             link.extend((0..pieces.into()).map(|piece: u64| at + piece * PIECE));
@@ -748,10 +747,11 @@ impl Taker {
 
     /// Repeats the offer until it is taken, and returns how many milliseconds that has taken.
     fn takes_offer(&mut self, leader: usize, until: u64) -> u64 {
-        let until = Instance(until);
+        // The size tells the snapshots apart.
+        let (until, bytes) = (Instance(until), 100 * PIECE + until);
         for millis in (0..5000).step_by(10) {
-            self.hear(leader, Transfer::Offer { until, bytes: 100 * PIECE });
-            if self.snapshotter.fetch_mut().is_some_and(|fetch| fetch.until() == until) {
+            self.hear(leader, Transfer::Offer { until, bytes });
+            if self.snapshotter.progress().is_some_and(|progress| progress.total == bytes) {
                 assert_eq!(self.sender, Some(Id::from(leader)));
                 return millis;
             }
@@ -764,17 +764,12 @@ impl Taker {
 /// The sender has lost power, and the piece is the last that it has sent.
 #[test]
 fn a_late_piece_keeps_no_fetch_from_giving_way_to_another_leader() {
-    for is_by_quic in [false, true] {
-        let mut taker = Taker::new();
-        taker.takes_offer(0, 10);
-        if is_by_quic {
-            taker.snapshotter.fetch_mut().unwrap().on_quic();
-        }
-        taker.machine.clock.pass(Duration::from_millis(1200));
-        let bytes = vec![0; PIECE as usize];
-        taker.hear(0, Transfer::Piece { until: Instance(10), at: 0, bytes });
-        assert_eq!(taker.takes_offer(1, 20), 700);
-    }
+    let mut taker = Taker::new();
+    taker.takes_offer(0, 10);
+    taker.machine.clock.pass(Duration::from_millis(1200));
+    let bytes = vec![0; PIECE as usize];
+    taker.hear(0, Transfer::Piece { until: Instance(10), at: 0, bytes });
+    assert_eq!(taker.takes_offer(1, 20), 700);
 }
 
 /// No piece arrives. The senders may have lost power, and their offers may be late. Or the link is very slow, and no fetch
@@ -787,7 +782,7 @@ fn a_fetch_gives_way_soon_to_each_other_leader_but_only_once() {
     assert_eq!(waits, [0, 700, 700, 700, 3000, 3000, 3000]);
 }
 
-/// Each sender has another file, and offers it all the time. The link loses two of three pieces.
+/// Each sender has another file, and offers it all the time. The link loses four of five pieces.
 #[test]
 fn two_senders_on_a_lossy_link_do_not_take_turns_for_ever() {
     let mut turns = 0;
@@ -800,7 +795,7 @@ fn two_senders_on_a_lossy_link_do_not_take_turns_for_ever() {
             assert!(now < began + Duration::from_secs(900), "seed {seed}, after {turns} turns");
             now += Duration::from_millis(50);
             if let Some(Transfer::Ask { at, pieces, .. }) = fetch.next_question(now) {
-                for piece in (0..u64::from(pieces)).filter(|_| random.u8(..3) == 0) {
+                for piece in (0..u64::from(pieces)).filter(|_| random.u8(..5) == 0) {
                     fetch.add(at + piece * PIECE, &[0; PIECE as usize], now).unwrap();
                 }
             }

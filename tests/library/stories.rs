@@ -222,10 +222,10 @@ fn a_follower_catches_up_though_the_sender_of_its_snapshot_falls_silent() {
     assert!((SECOND / 4..SECOND).contains(&took), "it first waits for the sender: {took:?}");
 }
 
-/// Starts the third member again after it has missed these large puts. The links carry only small datagrams, and now
-/// lose so many in a thousand.
+/// Starts the third member again after it has missed these large puts. The links now lose so many packets in a
+/// thousand.
 fn back_on_a_lossy_link(mut settings: Settings, puts: u8, lost: u32) -> Script {
-    settings.network.mtu = 512;
+    settings.has_quic = true;
     let mut cluster = Script::new(settings);
     cluster.elect(0);
     cluster.kill(2);
@@ -239,26 +239,26 @@ fn back_on_a_lossy_link(mut settings: Settings, puts: u8, lost: u32) -> Script {
     cluster
 }
 
-/// A piece takes nearly forty datagrams, so only one copy in five arrives whole.
+/// A piece takes fourteen packets, so every second one loses some.
 #[test]
-fn a_follower_soon_fetches_a_snapshot_over_a_lossy_link_with_small_datagrams() {
+fn a_follower_soon_fetches_a_snapshot_over_a_lossy_link() {
     let mut settings = members(3);
     settings.limits.snapshot = 1000;
     let mut cluster = back_on_a_lossy_link(settings, 6, 40);
     cluster.until(|cluster| cluster.members[2].roles[0].disk.has_fetched());
     let end = cluster.leader(0).snapshots().kept_until();
     let took = cluster.until(|cluster| cluster.leader(2).learner().first_unchosen() >= end);
-    assert!((100 * MILLI..3 * SECOND).contains(&took), "pieces are lost and repeated: {took:?}");
+    assert!(took < 3 * SECOND, "{took:?}");
 }
 
-/// A vote takes about seventy datagrams, so fewer than one copy in a thousand arrives whole.
+/// A vote takes about thirty packets, so only one in twenty arrives without a loss.
 #[test]
-fn an_acceptor_gets_missed_votes_though_each_copy_of_them_loses_fragments() {
+fn an_acceptor_gets_missed_votes_though_each_copy_of_them_loses_packets() {
     let mut cluster = back_on_a_lossy_link(members(3), 12, 100);
     cluster.until(|cluster| cluster.members[2].roles.iter().all(|role| role.state().is_some()));
     let votes = |cluster: &Script, member| cluster.acceptor(member).votes_from(Instance(0)).count();
     let took = cluster.until(|cluster| votes(cluster, 2) == votes(cluster, 0));
-    assert!((50 * MILLI..3 * SECOND).contains(&took), "it asks at several heartbeats: {took:?}");
+    assert!(took < 3 * SECOND, "{took:?}");
 }
 
 #[test]

@@ -17,7 +17,7 @@ const DAY: i64 = 86_400_000;
 
 fn concerns(cluster: &mut Script, member: usize) -> Concerns {
     match cluster.reports(member).into_iter().next() {
-        Some(Report::Concerns(concerns)) => concerns,
+        Some(Report::Noticed(noticed)) => noticed.concerns,
         _ => Concerns::default(),
     }
 }

@@ -4,8 +4,8 @@ use std::fs;
 
 use synod::Client;
 
-use crate::common::{CONFIG, Cluster, Log, Member, err, out, wait_until};
-use crate::members::{Load, all_take_part};
+use crate::common::{CONFIG, Cluster, Log, Member, err, wait_until};
+use crate::members::Load;
 
 fn auth(cluster: &Cluster, args: &[&str]) {
     let output = cluster.synod(&[&["auth"], args, &CONFIG].concat());
@@ -124,86 +124,4 @@ fn a_running_cluster_gets_keys_and_changes_them_and_no_request_fails() {
     drop(members);
     fs::remove_file(&path).unwrap();
     assert!(cluster.cannot_start(&["n1", CONFIG[0], CONFIG[1]], 2).contains("has had keys"));
-}
-
-#[test]
-#[ignore = "long: .ci/run runs it"]
-fn a_running_cluster_gets_encrypted_keys_and_then_refuses_readable_datagrams() {
-    let (cluster, log) = (Cluster::new("encrypted").with_readable_keys(), Log::new());
-    let mut members = cluster.start(&log);
-    let load = Load::on(&cluster);
-    auth(&cluster, &["export", "writer", "old"]);
-    auth(&cluster, &["rotate", "--overlap", "2s"]);
-    wait_until("the old key ends", || refusal(&cluster, "old", &["get", "k"]));
-    assert_eq!(members.remove(0).terminate(), Some(0));
-    members.push(Member::spawn("n1", cluster.node("n1"), &log));
-    load.was_applied_once(&cluster);
-
-    let value = "v".repeat(30_000);
-    cluster.done(&["put", "k", &value]);
-    assert_eq!(cluster.done(&["get", "k"]), value);
-    cluster.done(&["snapshot", "save", "saved"]);
-
-    auth(&cluster, &["export", "writer", "new"]);
-    let path = cluster.folder.join("new");
-    let text = fs::read_to_string(&path).unwrap();
-    fs::write(&path, text.replace("encrypted = true", "")).unwrap();
-    cluster.without_quic();
-    assert!(refusal(&cluster, "new", &["get", "k"]).is_some());
-    fs::write(&path, text).unwrap();
-    cluster.done(&["get", "k", "--key-file", "new"]);
-    auth(&cluster, &["remove", "writer"]);
-    let is_told = |words: &String| words.contains("does not accept the key writer");
-    let get = || refusal(&cluster, "new", &["get", "k", "--log", "off"]);
-    wait_until("the key is refused", || get().filter(is_told));
-}
-
-#[test]
-fn each_command_that_makes_keys_makes_encrypted_ones() {
-    let cluster = Cluster::new("new-keys");
-    let path = cluster.folder.join("test/cluster.keys");
-    let count = |line| fs::read_to_string(&path).unwrap().matches(line).count();
-    assert_eq!([count("[[key]]"), count("encrypted = true")], [3, 3]);
-    fs::remove_file(&path).unwrap();
-    auth(&cluster, &["init"]);
-    auth(&cluster, &["add", "shop", "--role", "writer"]);
-    assert_eq!([count("[[key]]"), count("encrypted = true")], [4, 4]);
-    let cluster = cluster.with_readable_keys();
-    auth(&cluster, &["rotate", "--encrypted"]);
-    assert_eq!([count("[[key]]"), count("encrypted = true")], [8, 4]);
-}
-
-#[test]
-fn new_and_older_clusters_encrypt_by_themselves_and_the_status_names_who_does_not() {
-    for epoch in [0, 1] {
-        let (cluster, log) =
-            (Cluster::new(&format!("quic-{epoch}")).with_readable_keys(), Log::new());
-        let mut options = Vec::new();
-        if epoch == 1 {
-            // An older program has drawn this id.
-            cluster.edit(|text| text.replace(&cluster.config().id.to_string(), &"1".repeat(32)));
-            fs::remove_dir_all(cluster.data("")).unwrap();
-            // The made-up version begins without the usual delay.
-            options.extend(["--new", "--made-up-version"]);
-        }
-        let _members = ["n1", "n2", "n3"].map(|name| {
-            let mut command = cluster.node(name);
-            command.args(&options);
-            Member::spawn(name, command, &log)
-        });
-        // A command that begins before all six roles have switched may still send in the clear.
-        for _ in 0..6 * epoch {
-            log.wait_for("epoch 1 begins");
-        }
-        let list = all_take_part(&cluster);
-        assert_eq!([&list["version"], &list["epoch"]], [8 + epoch, epoch]);
-        cluster.put("k", "1");
-        let status = || out(&cluster.synod(&[&["status"][..], &CONFIG].concat()));
-        assert!(!status().contains("in the clear"), "{}", status());
-
-        // Like an older client, this one cannot use QUIC.
-        cluster.without_quic();
-        cluster.put("k", "2");
-        assert!(status().contains("in the clear from 127.0.0.1 (member)"), "{}", status());
-    }
 }

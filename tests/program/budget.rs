@@ -5,10 +5,10 @@ use std::process::Command;
 
 /// The maximum number of crates for each feature set, not counting our own.
 const CRATES: [(&[&str], usize); 4] = [
-    (&["--no-default-features"], 84),
-    (&["--no-default-features", "--features", "check"], 94),
-    (&["--no-default-features", "--features", "lab"], 92),
-    (&[], 146),
+    (&["--no-default-features"], 90),
+    (&["--no-default-features", "--features", "check"], 100),
+    (&["--no-default-features", "--features", "lab"], 98),
+    (&[], 152),
 ];
 
 /// Crates that only the checks, the experiments and the command line need.
@@ -52,7 +52,6 @@ fn each_released_feature_gives_what_it_gave() {
         ("check", &["check"]),
         ("lab", &["lab"]),
         ("page", &["check", "page"]),
-        ("internals", &[]),
     ] {
         let only = ["--no-default-features", "--features", feature];
         let enabled = tree("synod", &[&only[..], &["--depth", "0", "--format", "{f}"]].concat());

@@ -76,36 +76,32 @@ fn the_only_founder_is_neither_new_nor_an_older_copy_once_its_cluster_has_grown(
     assert!(refused.contains("it has run before: start it with --join"), "{refused}");
 }
 
-/// Translates addresses as a router does. It passes on to a member what a tool sends, and only some datagrams of others.
+/// Translates addresses as a router does. It passes on to a member what a tool sends, and nothing of other members.
 struct Router {
     outside: Vec<String>,
     ends: Arc<AtomicBool>,
 }
 
 impl Router {
-    fn to(cluster: &Cluster, inside: &[String], passes: fn(&[u8]) -> bool) -> Self {
+    fn to(cluster: &Cluster, inside: &[String]) -> Self {
         let file = fs::read_to_string(cluster.folder.join(CONFIG[1])).unwrap();
+        let members = format!("{file}{inside:?}");
         let ends = Arc::new(AtomicBool::new(false));
         let translate = |word: &String| {
             let Ok(inside) = word.parse() else { return word.clone() };
             let (socket, ends) = (UdpSocket::bind("127.0.0.1:0").unwrap(), Arc::clone(&ends));
             socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
             let outside = socket.local_addr().unwrap().to_string();
-            let file = file.clone();
+            let members = members.clone();
             thread::spawn(move || {
                 let (mut tool, mut buffer) = (inside, vec![0; 1 << 16]);
                 while !ends.load(Ordering::Relaxed) {
                     let Ok((length, from)) = socket.recv_from(&mut buffer) else { continue };
                     let bytes = &buffer[..length];
-                    // A member sends the packets of QUIC from its own address.
-                    let is_of_tool = match bytes.get(4) {
-                        Some(b's') => bytes.get(FRAME + 23) == Some(&0),
-                        _ => !file.contains(&format!("\"{from}\"")),
-                    };
                     if from == inside {
                         let _ = socket.send_to(bytes, tool);
-                    } else if is_of_tool || passes(bytes) {
-                        tool = if is_of_tool { from } else { tool };
+                    } else if !members.contains(&format!("\"{from}\"")) {
+                        tool = from;
                         let _ = socket.send_to(bytes, inside);
                     }
                 }
@@ -122,22 +118,14 @@ impl Drop for Router {
     }
 }
 
-/// The offset of the frame in a datagram with a tag. A frame has its kind at 4, and the role of its sender at 23.
-const FRAME: usize = 22;
-
-fn is_greeting(datagram: &[u8]) -> bool {
-    datagram.get(FRAME + 4..FRAME + 6) == Some(b"sg")
-}
-
 #[test]
 #[ignore = "long: .ci/run runs it"]
 fn an_address_that_only_the_operator_reaches_is_refused() {
-    // The router tells a tool from a member by what it can read.
-    let (cluster, log) = (Cluster::new("unreached").with_readable_keys(), Log::new());
+    let (cluster, log) = (Cluster::new("unreached"), Log::new());
     let (mut members, inside) = (cluster.start(&log), places());
     all_take_part(&cluster);
     members.pop();
-    let (_new, router) = (join(&cluster, "n4", &inside), Router::to(&cluster, &inside, |_| false));
+    let (_new, router) = (join(&cluster, "n4", &inside), Router::to(&cluster, &inside));
     let words = format!("does not reach n4/leader at {}", router.outside[1]);
     refusal(&cluster, &with(&["add", "n4", "--force"], &router.outside), 4, &words);
     cluster.put("decided by", "n1 and n2");
@@ -166,28 +154,28 @@ fn a_member_that_only_the_operator_reaches_does_not_count() {
     cluster.put("decided by", "n1 and n2");
 }
 
-/// The state never arrives at the first new member, although it passes all checks.
+/// The first new member passes all checks, and dies while it fetches the state.
 #[test]
 #[ignore = "long: .ci/run runs it"]
 fn a_quorum_needs_a_new_member_only_once_that_holds_the_state() {
-    let (cluster, log) = (Cluster::new("two-steps").with_readable_keys(), Log::new());
-    // The router must be able to read the datagrams.
-    cluster.without_quic();
+    let (cluster, log) = (Cluster::new("two-steps"), Log::new());
     let (mut members, inside) = (cluster.start(&log), places());
     all_take_part(&cluster);
+    fill(&cluster, 200);
     members.pop();
-    let (_new, router) =
-        (join(&cluster, "n4", &inside), Router::to(&cluster, &inside, is_greeting));
-    let add = with(&["member", "add", "n4", CONFIG[0], CONFIG[1]], &router.outside);
+    let new = join(&cluster, "n4", &inside);
+    let add = with(&["member", "add", "n4", CONFIG[0], CONFIG[1]], &inside);
     let adding = Member::spawn("add", cluster.command(&add), &log);
     log.says("epoch 1 begins");
+    drop(new);
     cluster.put("decided by", "n1 and n2");
     drop(adding);
     cluster.done(&["member", "remove", "n4", "--force"]);
 
     let at = places();
     let _new = join(&cluster, "n5", &at);
-    let list = json(&cluster.ask(&with(&["member", "add", "n5", "--json"], &at)));
+    let add = ["member", "add", "n5", "--json", "--timeout", "60", CONFIG[0], CONFIG[1]];
+    let list = json(&cluster.synod(&with(&add, &at)));
     assert_eq!(["leader", "acceptor"].map(|role| &list["members"][3][role]["since"]), [3, 4]);
     cluster.put("decided by", "n1, n2 and n5");
 }

@@ -163,19 +163,6 @@ impl Cluster {
         fs::write(path, after).unwrap();
     }
 
-    /// Lets the keys admit datagrams in the clear, as those of earlier releases do. No member may be running.
-    pub(crate) fn with_readable_keys(self) -> Self {
-        let path = self.folder.join("test/cluster.keys");
-        let keys = fs::read_to_string(&path).unwrap();
-        fs::write(path, keys.replace("encrypted = true\n", "")).unwrap();
-        self
-    }
-
-    /// Makes the file's datagrams too small for QUIC, so that whoever reads it sends plain ones.
-    pub(crate) fn without_quic(&self) {
-        self.edit(|file| file + "\n[network]\ndatagram = 1000\n");
-    }
-
     pub(crate) fn data(&self, path: &str) -> PathBuf {
         self.folder.join("test/data").join(path)
     }

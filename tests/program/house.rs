@@ -122,11 +122,12 @@ const OUTSIDE: [&str; 8] = [
 ];
 
 /// The only files that may call the operating system directly. All other code can run in the simulator.
-const EDGES: [&str; 8] = [
+const EDGES: [&str; 9] = [
+    "client/links.rs",
     "env/mod.rs",
     "env/threads.rs",
     "net/waiter.rs",
-    "net/udp.rs",
+    "net/udp/mod.rs",
     "net/udp/connections.rs",
     "membership/identity.rs",
     "config/resolver.rs",

@@ -14,7 +14,7 @@ const LAYERS: &[&[&str]] = &[
     &["membership"],
     &["wire"],
     &["storage", "net"],
-    &["status", "compat"],
+    &["status"],
     &["host", "config"],
     &["client"],
     &["member"],

@@ -23,7 +23,6 @@ mod prove;
 mod readme;
 mod recovery;
 mod refusals;
-mod released;
 mod status;
 mod store;
 mod systems;

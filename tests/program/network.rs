@@ -107,10 +107,11 @@ fn members_may_have_addresses_of_both_versions_of_ip() {
     works(&cluster);
 }
 
-/// Commands, replies, votes, and pages of promises or of the log may be larger than a datagram.
+/// Commands, replies, votes, and pages of promises or of the log may be larger than a packet. A file of 0.1.4 may ask for
+/// smaller packets than QUIC has.
 #[test]
-fn large_messages_travel_in_parts() {
-    let (cluster, log) = (Cluster::new("parts").with_readable_keys(), Log::new());
+fn large_messages_travel_in_the_smallest_packets() {
+    let (cluster, log) = (Cluster::new("parts"), Log::new());
     cluster.edit(|file| format!("{file}[network]\ndatagram = 512\n"));
     let members = cluster.start(&log);
     let values = [0, 1, 300, 512, 1400, 9000, 30_000].map(|bytes| "v".repeat(bytes));
@@ -125,7 +126,7 @@ fn large_messages_travel_in_parts() {
     let history = cluster.done(&["log", "--json"]);
     assert!(values.iter().all(|value| history.contains(value)), "the history is short");
     let status: Value = serde_json::from_str(&cluster.done(&["status", "--json"])).unwrap();
-    assert!(status.to_string().contains("\"datagram\":512"), "{status}");
+    assert!(status.to_string().contains("\"datagram\":1200"), "{status}");
 }
 
 /// On many systems, a machine's own host name resolves to a loopback address, which other machines cannot reach. A

@@ -108,7 +108,6 @@ fn each_failure_is_told_as_a_story() {
     let fails = &report["changes"][0]["fails"];
     assert_eq!(fails[0]["obligation"], "propose again: one value a ballot");
     assert!(fails[0]["explanation"].as_str().unwrap().contains("wrong for"));
-    assert_eq!(fails[0]["story"], fails[0]["explanation"], "the name in the first release");
 }
 
 #[test]

@@ -231,7 +231,7 @@ fn members_and_clients_with_another_file_are_refused() {
     let other_file = "is of this cluster by another file";
     refused(&[&["status"], &grown[..]].concat(), 1, &[other_file, "waits for"]);
     let other = ["--config", "other/cluster.toml", "--timeout", "2"];
-    refused(&[&["put", "a", "new"], &other[..]].concat(), 4, &["of another cluster, 'one' (id "]);
+    refused(&[&["put", "a", "new"], &other[..]].concat(), 4, &["is of another cluster"]);
     let got = cluster.synod(&["get", "a", "--config", "one/cluster.toml"]);
     assert_eq!(out(&got), "old");
 }

@@ -1,4 +1,4 @@
-"""What encryption costs in rates and in pauses, beside 0.1.3, which has none.
+"""Rates and pauses, beside those of the last release.
 
 Clusters of both programs take turns, with keys, equal timing, and datagrams as between machines.
 """
@@ -64,7 +64,7 @@ def run(args: Arguments) -> None:
         for of_new, of_old in zip(new, old, strict=True):
             of_new.update(part(args.synod))
             of_old.update(part(args.earlier))
-    with_ratios("this version", new, {"0.1.3": old})
+    with_ratios("this version", new, {"0.1.4": old})
 
 
 JOB = Job(run, needs="earlier", rounds=7)

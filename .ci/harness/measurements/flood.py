@@ -1,10 +1,10 @@
-"""What clients notice of floods without a key, and of a client that floods, with and without QUIC."""
+"""What clients notice of floods without a key, and of a client that floods."""
 
 import socket
 from functools import partial
 
 from ..cluster import Cluster
-from ..floods import CLIENT_FLOODS, PORTS, TRANSPORTS, Flood, cluster_and_floods, load_beside_client, load_under, send
+from ..floods import CLIENT_FLOODS, PORTS, Flood, cluster_and_floods, load_beside_client, load_under, send
 from ..jobs import Arguments, Job, Options
 from ..tables import heading, latencies, number, row, spread
 
@@ -34,13 +34,11 @@ def of_client(cluster: Cluster, rounds: int) -> None:
 
 
 def run(args: Arguments) -> None:
-    for transport, is_encrypted in TRANSPORTS.items():
-        with cluster_and_floods(args.synod, is_encrypted) as (cluster, floods):
-            print(f"\nA cluster {transport}:")
-            before = cluster.elections()
-            without_key(cluster, floods, args.flood)
-            of_client(cluster, args.rounds)
-            print(f"\nThere were {cluster.elections() - before} elections.")
+    with cluster_and_floods(args.synod) as (cluster, floods):
+        before = cluster.elections()
+        without_key(cluster, floods, args.flood)
+        of_client(cluster, args.rounds)
+        print(f"\nThere were {cluster.elections() - before} elections.")
 
 
 def add_options(options: Options) -> None:

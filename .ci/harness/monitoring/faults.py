@@ -41,10 +41,9 @@ def lose_all_snapshots(cluster: Watched) -> None:
 
 def narrow_link(cluster: Watched, roles: list[int]) -> None:
     cluster.hand_over("n1")
-    cluster.drop(roles, above=1400)
+    cluster.drop(roles, above=1000)
     # A single short value would get through in the small packets with which QUIC probes after a loss.
-    options = "--clients 4 --value 30000 --rate 4" if cluster.has_keys else "--clients 1 --value 2000 --commands 1"
-    cluster.begin(f"load {options} --keys 1 --timeout 3600")
+    cluster.begin("load --clients 4 --value 30000 --rate 4 --keys 1 --timeout 3600")
 
 
 def fill_store(cluster: Watched) -> None:
@@ -113,7 +112,6 @@ class Fault:
     # What a member must log. `synod status` must then end with 1.
     logs: str | None = None
     of_application: bool = False
-    has_keys: bool = True
     # The bytes of log after which a member saves a snapshot.
     snapshot: int = SNAPSHOT
 
@@ -123,12 +121,6 @@ FAULTS = {
     "all-down": Fault("SynodNoQuorum", lambda cluster: cluster.kill(*MEMBERS)),
     "no-snapshot": Fault("SynodNoQuorum", lose_all_snapshots, "no leader sends a snapshot of it"),
     "narrow-quorum": Fault("SynodNoQuorum", lambda cluster: narrow_link(cluster, [1, 3, 5]), "the quorum is lost"),
-    "narrow-no-keys": Fault(
-        "SynodRefusesWrites",
-        lambda cluster: narrow_link(cluster, [1, 3, 5]),
-        "has got no proposal decided",
-        has_keys=False,
-    ),
     "store-full": Fault("SynodRefusesWrites", fill_store, "the store has reached its limit"),
     "log-full": Fault("SynodRefusesWrites", hang_snapshots, "until its snapshot is on disk", of_application=True),
     "old-version": Fault(
@@ -155,13 +147,7 @@ FAULTS = {
     "not-admitted": Fault("SynodNoProgress", start_alone, "does not take part yet"),
     "no-primary": Fault("SynodNoProgress", cut_off_member, "has heard of no primary"),
     "narrow-leader": Fault("SynodNoProgress", lambda cluster: narrow_link(cluster, [4, 5]), "has got none of them"),
-    "leader-no-keys": Fault(
-        "SynodNoProgress", lambda cluster: narrow_link(cluster, [4, 5]), "has got none of them", has_keys=False
-    ),
     "narrow-acceptor": Fault("SynodPeerSilent", lambda cluster: narrow_link(cluster, [5]), "is silent"),
-    "acceptor-no-keys": Fault(
-        "SynodNoProgress", lambda cluster: narrow_link(cluster, [5]), "has got none of them", has_keys=False
-    ),
     # With snapshots, the member behind the slow link would keep up by fetching the small state.
     "slow-link": Fault("SynodNoProgress", slow_link, "has come no closer", snapshot=100_000_000),
     "snapshots-fail": Fault("SynodMemberDegraded", fail_snapshots, "cannot save a snapshot", of_application=True),

@@ -52,7 +52,7 @@ def check_fault(build: Path, name: str) -> None:
     fault = FAULTS[name]
     number = list(FAULTS).index(name)
     with watched(
-        build, name, number, is_unwell=fault.of_application, has_keys=fault.has_keys, snapshot=fault.snapshot
+        build, name, number, is_unwell=fault.of_application, snapshot=fault.snapshot
     ) as cluster:
         cluster.wait_until_healthy()
         firing = cluster.prometheus.firing()

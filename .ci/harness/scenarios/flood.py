@@ -1,10 +1,10 @@
 """Floods, with and without a key, change nothing, cause no election, and fail no put of another client.
 
-Each member has 512 MiB. One cluster speaks QUIC, and the datagrams of the other are too small for that.
+Each member has 512 MiB.
 """
 
 from ..cluster import Cluster
-from ..floods import CLIENT_FLOODS, KEY, TRANSPORTS, VALUE, Flood, cluster_and_floods, load_beside_client, load_under
+from ..floods import CLIENT_FLOODS, KEY, VALUE, Flood, cluster_and_floods, load_beside_client, load_under
 from ..jobs import Arguments, Job, Options
 
 
@@ -29,14 +29,13 @@ def check_client(cluster: Cluster, options: str) -> str:
 
 
 def run(args: Arguments) -> None:
-    for transport, is_encrypted in TRANSPORTS.items():
-        with cluster_and_floods(args.synod, is_encrypted) as (cluster, floods):
-            for name, flood in floods.items():
-                print(f"{transport}, {name}: ", end="")
-                print(check_without_key(cluster, flood, args.flood))
-            for name, options in CLIENT_FLOODS.items():
-                print(f"{transport}, a client's {name}: ", end="")
-                print(check_client(cluster, options))
+    with cluster_and_floods(args.synod) as (cluster, floods):
+        for name, flood in floods.items():
+            print(f"{name}: ", end="")
+            print(check_without_key(cluster, flood, args.flood))
+        for name, options in CLIENT_FLOODS.items():
+            print(f"a client's {name}: ", end="")
+            print(check_client(cluster, options))
 
 
 def add_options(options: Options) -> None:

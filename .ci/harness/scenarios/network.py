@@ -4,6 +4,7 @@ All puts are done, and are there after a restart. Then a member is down whose na
 notices. Last, `synod chaos` loses nothing without fragments.
 """
 
+import socket
 import subprocess
 import time
 
@@ -19,15 +20,14 @@ OWN = "192.0.2.7"
 NOWHERE = "192.0.2.66"
 
 
-def check_that_fragments_are_lost(cluster: Cluster) -> None:
+def check_that_fragments_are_lost() -> None:
     """Shows that the network is as bad as the other checks assume."""
-    large = cluster.folder / "large.toml"
-    large.write_text(cluster.config.read_text() + "[network]\ndatagram = 65507\n")
-    cluster.start(*MEMBERS, options=[f"--config={large}"])
-    cluster.must("put", "small", "v", f"--config={large}", PATIENTLY)
-    code = cluster.run("put", "large", 30_000 * "v", f"--config={large}", "--timeout=2").returncode
-    assert code == 3, f"what is not cut in parts arrives: exit code {code}"
-    cluster.stop()
+    with socket.socket(type=socket.SOCK_DGRAM) as own:
+        own.bind(("127.0.0.1", 0))
+        own.settimeout(60)
+        for size in (2000, 1000):
+            own.sendto(bytes(size), own.getsockname())
+        assert len(own.recv(2000)) == 1000, "a datagram in fragments arrives"
 
 
 def check_losses(cluster: Cluster, percent: int) -> None:
@@ -86,9 +86,7 @@ def run(args: Arguments) -> None:
     # Without memory for fragments, the kernel drops them all.
     for limit in ("low", "high"):
         configure(f"echo 0 >/proc/sys/net/ipv4/ipfrag_{limit}_thresh")
-    # With keys, QUIC would send no large datagram, whatever the file allows.
-    with new_cluster(args.synod, f"--port={FIRST_PORT}", "--no-keys", folder=None) as cluster:
-        check_that_fragments_are_lost(cluster)
+    check_that_fragments_are_lost()
     with new_cluster(args.synod, f"--port={FIRST_PORT}", folder=None) as cluster:
         for percent in (0, 5):
             check_losses(cluster, percent)

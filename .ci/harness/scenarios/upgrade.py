@@ -1,106 +1,67 @@
-"""A cluster of 0.1.3 is upgraded, rolled back and upgraded again under load and loss, until it encrypts.
+"""A cluster of 0.1.4 is upgraded, all at once and one member after the other, and loses no put.
 
-Five members each lose 2 % of their packets, and a client of 0.1.3 puts all the time. One member is down at first. Then
-it follows, and another one misses the switch to the new version. No put may fail, or be applied twice.
+A new member names an old member and an old client in its log. The old program refuses the folder afterwards.
 """
 
-import json
-import time
 from pathlib import Path
-from typing import Any
 
-from ..cluster import Cluster, on_machines
+from ..cluster import PATIENTLY, Cluster, on_machines
 from ..jobs import Arguments, Job
-from ..load import steady_load
-from ..packets import captured, drop, heal, lose
 from ..processes import soon
 
-# In percent.
-LOSS = 2
-# A frame has its kind in its bytes 4 and 5, and follows the header of UDP (8 bytes) and that of its key (22).
-NO_GOSSIP = f"iifname eth meta l4proto udp @th,{(8 + 22 + 4) * 8},16 != 0x{b'sg'.hex()}"
-# Gossip is longer than this only if it brings the members of a new epoch.
-LONG_DATAGRAMS = "iifname eth udp length > 250"
-OLD_VERSION, NEW_VERSION = 7, 8
-# The cluster switches once all members have spoken the new version for so many seconds.
-SWITCH_DELAY = 30
+NAMES_THE_OLD = "runs synod 0.1.4 or earlier"
 
 
-def membership(cluster: Cluster) -> Any:
-    """Returns an empty list of members while nobody answers."""
-    return json.loads(cluster.run("member", "list", "--json").stdout or '{"members": [], "version": null}')
+def put(cluster: Cluster, program: Path, key: str) -> None:
+    cluster.program = program
+    cluster.must("put", key, key, PATIENTLY)
 
 
-def restart(cluster: Cluster, name: str, program: Path, version: int) -> None:
-    """Restarts a member with this program, and waits until it takes part and speaks this version."""
-
-    def is_back() -> bool:
-        found = (member for member in membership(cluster)["members"] if member["name"] == name)
-        roles = [member[role] for member in found for role in ("leader", "acceptor")]
-        return bool(roles) and all(role["speaks"] == version and role["state"] in ("up", "primary") for role in roles)
-
-    cluster.stop(name)
+def restart(cluster: Cluster, program: Path, *names: str) -> None:
+    cluster.stop(*names)
     cluster.member_program = program
-    cluster.start(name)
-    assert soon(is_back, 30), f"{name} does not come back:\n{cluster.run('member', 'list').stdout}"
+    cluster.start(*names)
 
 
-def roll(cluster: Cluster, new: Path, old: Path) -> None:
-    *others, last = cluster.members
-    cluster.kill(last)
-    for program, version in ((new, NEW_VERSION), (old, OLD_VERSION), (new, NEW_VERSION)):
-        for name in others:
-            restart(cluster, name, program, version)
-        print(f"{last} is down, and the others speak version {version}")
-    time.sleep(SWITCH_DELAY + 2)
-    assert membership(cluster)["version"] == OLD_VERSION, "the cluster has switched without its last member"
-    restart(cluster, last, new, NEW_VERSION)
+def check_that_it_is_named(cluster: Cluster, who: str) -> None:
+    is_named = soon(lambda: NAMES_THE_OLD in cluster.log_of("n1").read_text(), 60)
+    assert is_named, f"n1 does not name an old {who}"
 
 
-def switch(cluster: Cluster, new: Path) -> None:
-    """The switch waits until all members tell their version. So the one that is to miss it hears only that question."""
-    deaf = cluster.follower()
-    time.sleep(SWITCH_DELAY - 10)
-    drop(NO_GOSSIP, at=deaf)
-    drop(LONG_DATAGRAMS, at=deaf)
-    assert membership(cluster)["version"] == OLD_VERSION, f"the cluster has switched before {deaf} was deaf"
-    has_switched = soon(lambda: membership(cluster)["version"] == NEW_VERSION, SWITCH_DELAY)
-    assert has_switched, f"the cluster does not switch while {deaf} is deaf"
-    cluster.kill(deaf)
-    assert not knows_of_switch(cluster, deaf), f"{deaf} has not missed the switch"
-    heal(at=deaf)
-    lose(LOSS, at=deaf)
-    restart(cluster, deaf, new, NEW_VERSION)
-    cluster.wait_until_healthy()
-    assert knows_of_switch(cluster, deaf), f"{deaf} does not learn of the switch"
-    print(f"the cluster has switched, and {deaf} has learned of it afterwards")
+def all_at_once(cluster: Cluster, new: Path, old: Path) -> list[str]:
+    cluster.stop()
+    restart(cluster, new, *cluster.members)
+    assert cluster.run("get", "before", "--timeout=3").returncode != 0, f"{old} is answered"
+    check_that_it_is_named(cluster, "client")
+    return []
 
 
-def knows_of_switch(cluster: Cluster, name: str) -> bool:
-    return f"and version {NEW_VERSION} of the protocol" in cluster.log_of(name).read_text()
-
-
-def readable_packets(cluster: Cluster) -> int:
-    with captured() as packets:
-        cluster.must("put", "ready", "secret-value")
-    return sum(b"secret-value" in packet for packet in packets)
+def one_after_the_other(cluster: Cluster, new: Path, old: Path) -> list[str]:
+    """Puts while the old program has the majority, and while the new one has."""
+    restart(cluster, new, "n1")
+    check_that_it_is_named(cluster, "member")
+    put(cluster, old, "by-the-old")
+    restart(cluster, new, "n2")
+    put(cluster, new, "by-the-new")
+    restart(cluster, new, "n3")
+    return ["by-the-old", "by-the-new"]
 
 
 def run(args: Arguments) -> None:
-    with on_machines(args.earlier, 5) as cluster:
-        assert readable_packets(cluster) > 0, "the earlier program encrypts"
-        for name in cluster.members:
-            lose(LOSS, at=name)
-        before = cluster.position("ready")
-        with steady_load(cluster, 4, 200, "--value=3000", "--keys=10", "--timeout=10") as puts:
-            roll(cluster, args.synod, args.earlier)
-            switch(cluster, args.synod)
-        print(f"the earlier client: {puts}")
-        assert cluster.position("ready") == before + puts.done, "the log has other commands than the puts"
-        assert readable_packets(cluster) > 0, "the earlier client encrypts"
-        cluster.program = args.synod
-        assert readable_packets(cluster) == 0, "the members or the new client do not encrypt"
-        print("no packet shows a value of the new client")
+    for upgrade in (all_at_once, one_after_the_other):
+        with on_machines(args.earlier) as cluster:
+            put(cluster, args.earlier, "before")
+            keys = ["before", *upgrade(cluster, args.synod, args.earlier)]
+            put(cluster, args.synod, "after")
+            cluster.wait_until_healthy()
+            for key in keys:
+                assert cluster.must("get", key) == key, f"the put of {key} is lost"
+            restart(cluster, args.earlier, "n1")
+            assert cluster.members["n1"].wait(60) != 0, "the old program ends as if all were well"
+            refusal = cluster.log_of("n1").read_text().splitlines()[-1]
+            restart(cluster, args.synod, "n1")
+            cluster.wait_until_healthy()
+            print(f"{upgrade.__name__.replace('_', ' ')}: no put is lost, and 0.1.4 then says: {refusal}")
 
 
 JOB = Job(run, needs="earlier")

@@ -31,7 +31,7 @@ pub fn write_field<T: Json + Default + PartialEq>(
 }
 
 /// Reads a field, which may be spelt as `range_end` or as `rangeEnd`. Any other spelling is an unknown field, as at etcd.
-/// The exceptions are `ttl` and `id`: programs for 0.1.3 may spell them so, and would get leases that end at once.
+/// The exceptions are `ttl` and `id`, which the manual of 0.1.4 shows.
 pub fn read_field<T: Json + Default>(
     name: &str,
     object: &Map<String, Value>,

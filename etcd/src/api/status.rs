@@ -99,8 +99,7 @@ errors! {
     NOT_NEW = PRECONDITION "synod-etcd: the store has been written to: import into a new cluster";
     BACKUP_NOT_READ = DEADLINE "synod-etcd: the client has read less than 1 MiB of the snapshot in two minutes";
     LOGIN_ENDED = UNAVAILABLE "synod-etcd: this stream needs a new login: open it again";
-    NOT_UPGRADED = PRECONDITION "synod-etcd: users need 0.1.4 at all members: upgrade the others first";
-    PLANS_NOT_UPGRADED = UNAVAILABLE "synod-etcd: this call needs 0.1.4 at all members: upgrade the others first";
+    NOT_UPGRADED = UNAVAILABLE "synod-etcd: this call must wait until all members have upgraded their stores: start those that are down";
     TOO_MANY_PLANS = EXHAUSTED "synod-etcd: 64 members are added or updated, and have not started: start or remove some";
     NO_PEERS = PRECONDITION "synod-etcd: no member could join, because this cluster was founded without peer URLs: use `synod-etcd member add`, or get a cluster with peer URLs by `etcdctl snapshot save` and `etcdutl snapshot restore`";
     OTHER_SCHEME = INVALID "synod-etcd: no member could join at this URL: give it the scheme of the others, since all peer URLs must have http, or all https";

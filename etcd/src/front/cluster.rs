@@ -57,6 +57,7 @@ impl Front {
         if let Some(peers) = &self.peers {
             member.peer_urls = peers.own_urls();
             member.etcd_name = peers.etcd_name.clone();
+            member.key = peers.keys.as_ref().map(|keys| keys.own().to_owned()).unwrap_or_default();
         }
         let command = Command { publish: Some(member), ..default() };
         let caller = Caller::member();

@@ -195,7 +195,7 @@ impl Front {
     pub(super) async fn advance_plan(&self, caller: &Caller, plan: Plan) -> Result<()> {
         // A store of version 0 would ignore the plan, and report success.
         let upgraded = timeout(UPGRADE_TIMEOUT, self.until(Store::supports_plans)).await;
-        upgraded.map_err(|_| PLANS_NOT_UPGRADED)??;
+        upgraded.map_err(|_| NOT_UPGRADED)??;
         self.propose(caller, Command { plan: Some(plan), ..default() }).await.map(drop)
     }
 

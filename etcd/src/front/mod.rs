@@ -175,6 +175,7 @@ impl Front {
             self.sample_round_trips(),
             self.carry_out_plans(),
             self.follow_peers(),
+            self.watch_places(),
             self.diagnose_peers(),
         );
     }

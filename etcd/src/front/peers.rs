@@ -3,20 +3,28 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use synod::{Certificates, MemberList, RoleState, StatusError};
+use synod::cli::Remedy;
+use synod::{Certificates, HealthState, MemberList, RoleState, StatusError};
+use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::Front;
-use super::members::address_in;
+use super::members::{Listed, address_in};
+use super::{Front, member_id};
 use crate::api::*;
 use crate::peers::Peers;
 use crate::peers::ask::{Failure, IdentifyRequest, Identity, JoinRequest, JoinResponse};
 use crate::peers::folder::MemberName;
+use crate::peers::places::Place;
 use crate::store::auth::MAX_NAME;
 use crate::store::plans::STARTED;
 use crate::store::{Caller, Plan, Store};
+
+/// The name of the finding about open places.
+const PLACES: &str = "places";
+/// The exit code of a start that cannot work.
+const EXIT_REFUSED: i32 = 2;
 
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
 /// The time between two searches for a cause, and the longer one after a search has found any.
@@ -39,6 +47,8 @@ impl Front {
             name: self.name.clone(),
             members: self.membership.borrow().clone().unwrap_or_default().members,
             urls_of_others: peers.urls_of_others().iter().map(ToString::to_string).collect(),
+            key: peers.keys.as_ref().map(|keys| keys.own().to_owned()).unwrap_or_default(),
+            places: peers.places().0,
             ..default()
         };
         peers.on_call(&request.caller, &identity.cluster_id).await;
@@ -75,8 +85,19 @@ impl Front {
         // That path is one of this machine.
         let lines: Vec<&str> =
             config.lines().filter(|line| !line.starts_with("key_file")).collect();
-        let names = self.peers.as_ref().ok_or(NO_PEERS)?.names();
-        Ok(JoinResponse { name, config: lines.join("\n"), names })
+        let peers = self.peers.as_ref().ok_or(NO_PEERS)?;
+        let mut places = peers.places().0;
+        places.retain(|place| place.name != name);
+        if let Some(keys) = &peers.keys {
+            let url = peers.own_urls().into_iter().next().unwrap_or_default();
+            places.push(Place {
+                name: self.name.clone(),
+                url,
+                key: keys.own().to_owned(),
+                ..default()
+            });
+        }
+        Ok(JoinResponse { name, config: lines.join("\n"), names: peers.names(), places })
     }
 
     async fn census(&self) -> Result<Result<MemberList, StatusError>> {
@@ -93,7 +114,7 @@ impl Front {
     pub(super) async fn follow_peers(&self) {
         let Some(peers) = &self.peers else { return };
         loop {
-            peers.call_others();
+            peers.call_others(self.config.id);
             sleep(FOLLOW_INTERVAL).await;
             let Ok(view) = self.local().await else { continue };
             let Ok(members) = self.members_in(&view) else { continue };
@@ -101,11 +122,92 @@ impl Front {
             drop(view);
             let others = members.into_iter().filter(|listed| listed.name != self.name);
             let urls = others.filter_map(|listed| listed.member.peer_urls.into_iter().next());
-            if peers.set_members(urls.collect(), names)
+            let has_new_members = peers.set_members(urls.collect(), names);
+            let has_new_places = self.follow_places(peers).await.unwrap_or_default();
+            let has_joined = self.is_member(&self.name) && peers.end_join();
+            if (has_new_members || has_new_places || has_joined)
                 && let Ok(worker) = self.workers.census.enter().await
             {
                 let peers = Arc::clone(peers);
                 let _ = worker.run(move || peers.save()).await;
+            }
+        }
+    }
+
+    /// Gives each other member a place. Returns true if that has changed anything.
+    async fn follow_places(&self, peers: &Peers) -> Result<bool> {
+        if peers.keys.is_none() {
+            return Ok(false);
+        }
+        let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let members = self.other_members(&*self.local().await?)?;
+        if peers.change_places(|places| places.add_recorded(&members)) {
+            return Ok(true);
+        }
+        let mut followed = peers.places();
+        followed.follow(&members, now());
+        if followed == peers.places() {
+            return Ok(false);
+        }
+        let members = self.other_members(&*self.current().await?)?;
+        Ok(peers.change_places(|places| places.follow(&members, now())))
+    }
+
+    fn other_members(&self, store: &Store) -> Result<Vec<Place>> {
+        let others = self.members_in(store)?.into_iter().filter(|listed| listed.name != self.name);
+        let place = |Listed { name, member }| Place {
+            key: store
+                .meta
+                .published(&name)
+                .map(|published| published.key.clone())
+                .unwrap_or_default(),
+            url: member.peer_urls.into_iter().next().unwrap_or_default(),
+            name,
+            ..default()
+        };
+        Ok(others.map(place).collect())
+    }
+
+    /// Names the open places in the member's status. Ends a member that has never served if the others know another key
+    /// under its name: they would never let it in.
+    pub(super) async fn watch_places(&self) {
+        let Some((peers, keys)) =
+            self.peers.as_ref().and_then(|peers| Some((peers, peers.keys.as_ref()?)))
+        else {
+            return;
+        };
+        loop {
+            let open = peers.places().open_urls().join(", ");
+            if open.is_empty() {
+                self.reporter.clear(PLACES);
+            } else {
+                let words = format!(
+                    "has an open place at {open}: whoever answers there first becomes that member"
+                );
+                self.reporter.raise(PLACES, HealthState::Healthy, &words);
+            }
+            sleep(FOLLOW_INTERVAL).await;
+            let is_taken = |place: &Place| {
+                let is_own = place.name == self.name
+                    || (place.name.is_empty() && peers.own_urls().contains(&place.url));
+                is_own && !place.key.is_empty() && place.key != keys.own()
+            };
+            // Only a store gives names to the places of founders.
+            let is_new = peers.places().0.iter().all(|place| place.name.is_empty());
+            let mut answers =
+                peers.answers().into_iter().filter_map(|(url, answer)| Some((url, answer.ok()?)));
+            let refusal = answers.find(|(_, peer)| {
+                peer.cluster_id == self.config.id.to_string() && peer.places.iter().any(is_taken)
+            });
+            if let Some((url, _)) = refusal.filter(|_| is_new) {
+                let peers = Arc::clone(peers);
+                let advice =
+                    spawn_blocking(move || peers.advice(Remedy::Rejoin)).await.unwrap_or_default();
+                eprintln!(
+                    "synod-etcd: {url} remembers that this member has run before with another key, so its disk is lost. \
+                     {advice}"
+                );
+                std::process::exit(EXIT_REFUSED);
             }
         }
     }
@@ -138,6 +240,17 @@ impl Front {
             match answer {
                 Ok(peer) if peer.cluster_id != self.config.id.to_string() => {
                     causes.push(format!("{url} belongs to another cluster"));
+                }
+                Ok(peer)
+                    if peer.serves()
+                        && !peer
+                            .listed
+                            .iter()
+                            .any(|member| member.id == member_id(&self.config, &self.name)) =>
+                {
+                    causes.push(format!(
+                        "{url} does not list this member, which was removed from the cluster"
+                    ));
                 }
                 Ok(peer) => running.push((url, peer.name)),
                 Err(Failure::Unreachable(_)) => {}

@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::folder::MemberName;
+use super::places::Place;
 use crate::api::{Member, Message, Status, messages};
 use crate::client::Client;
 use crate::tls::peers::PeerCertificates;
@@ -36,6 +37,9 @@ messages! {
         /// The members as clients see them. It is empty unless this one serves.
         listed: Vec<Member> = 7, message repeated;
         client_urls: Vec<String> = 8, string repeated;
+        /// The fingerprint of this member's [key](super::keys), if it has one, and what it knows of the others'.
+        key: String = 9, string;
+        places: Vec<Place> = 10, message repeated;
     }
     JoinRequest {
         etcd_name: String = 1, string;
@@ -47,6 +51,7 @@ messages! {
         /// The text of `cluster.toml`.
         config: String = 2, string;
         names: Vec<MemberName> = 3, message repeated;
+        places: Vec<Place> = 4, message repeated;
     }
 }
 

@@ -1,4 +1,4 @@
-//! Keeps calling the other members over TCP.
+//! Keeps calling the other members over TCP. Their answers close [open places](super::places).
 //!
 //! A member that has lost its disk may have options that name only itself, as the first member of a grown cluster has.
 //! It then founds an empty store, and cannot know of the cluster. These calls tell it. A call from another cluster is a
@@ -10,11 +10,15 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
+use synod::ClusterId;
+use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::ask::{self, Connection, Failure, Identity};
 use super::folder::{NEW_FOUNDER, OF_CLUSTER, SERVING_FOUNDER, Saved};
+use super::places::Place;
 use super::{Peers, lock};
+use crate::api::default;
 use crate::url::Url;
 
 const CALL_INTERVAL: Duration = Duration::from_millis(250);
@@ -23,27 +27,52 @@ const CLAIM_WAIT: Duration = Duration::from_secs(2);
 
 impl Peers {
     /// Begins to call each other member that is not being called yet.
-    pub fn call_others(self: &Arc<Self>) {
+    pub fn call_others(self: &Arc<Self>, own_cluster: ClusterId) {
         for url in self.urls_of_others() {
             let mut answers = lock(&self.answers);
             if answers.iter().all(|(called, _)| *called != url) {
                 answers.push((url.clone(), Err(Failure::Unreachable(String::new()))));
-                tokio::spawn(Arc::clone(self).keep_calling(url));
+                tokio::spawn(Arc::clone(self).keep_calling(url, own_cluster));
             }
         }
     }
 
-    async fn keep_calling(self: Arc<Self>, url: Url) {
+    async fn keep_calling(self: Arc<Self>, url: Url, own_cluster: ClusterId) {
         let mut connection = Connection::new(url.clone(), self.certificates.clone());
         while self.urls_of_others().contains(&url) {
             let own_url = self.own_urls().into_iter().next().unwrap_or_default();
             let answer = connection.identify(own_url).await;
+            if let Ok(peer) = &answer
+                && peer.cluster_id == own_cluster.to_string()
+                && self.learn_keys(&url, peer)
+            {
+                let peers = Arc::clone(&self);
+                let _ = spawn_blocking(move || peers.save()).await;
+            }
             if let Some((_, last)) = lock(&self.answers).iter_mut().find(|(it, _)| *it == url) {
                 *last = answer;
             }
             sleep(CALL_INTERVAL).await;
         }
         lock(&self.answers).retain(|(called, _)| *called != url);
+    }
+
+    /// Takes the key of the member that has answered at this URL. Returns true if the places have changed.
+    ///
+    /// A member that joins also takes the keys that this one knows. Others may have been added since it has asked to join.
+    fn learn_keys(&self, url: &Url, peer: &Identity) -> bool {
+        let Saved { name: own_name, is_joining, .. } = self.saved().clone();
+        let Identity { name, key, places: mut known, .. } = peer.clone();
+        known.retain(|place| is_joining && place.name != own_name);
+        self.change_places(|places| {
+            places.on_answer(&Place { name, url: url.to_string(), key, ..default() });
+            places.add_recorded(&known);
+        })
+    }
+
+    /// Notes that this member is in the membership. Returns true if that is news, which [`save`](Self::save) keeps.
+    pub fn end_join(&self) -> bool {
+        std::mem::take(&mut self.saved().is_joining)
     }
 
     /// Returns the result of the last call to each other member.

@@ -4,7 +4,8 @@
 //! | --- | --- |
 //! | `member.json` | a [`Saved`] |
 //! | `cluster.toml`, `data`, `begins.snapshot` | what any member of synod has |
-//! | `cluster.keys` | without certificates, a key that everybody knows, until the operator replaces it |
+//! | `member.key` | without certificates, the member's own [key](super::keys) |
+//! | `cluster.keys` | keys that the operator has given all members, in place of that |
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -13,6 +14,8 @@ use std::path::{Path, PathBuf};
 
 use synod::ClusterConfig;
 
+use super::keys::{self, MemberKeys};
+use super::places::{Place, Places};
 use crate::Error;
 use crate::api::json::Json;
 use crate::api::messages;
@@ -20,16 +23,10 @@ use crate::api::messages;
 const SAVED: &str = "member.json";
 const CONFIG: &str = "cluster.toml";
 const KEYS: &str = "cluster.keys";
+const OWN_KEY: &str = "member.key";
 
-/// Members without certificates still use QUIC, for its congestion control, and QUIC needs a key.
-const OPEN_KEY: &str = "\
-# This key is no secret: each synod-etcd without --peer-cert-file has it.
-[[key]]
-name = \"member\"
-role = \"member\"
-secret = \"0000000000000000000000000000000000000000000000000000000000000000\"
-encrypted = true
-";
+/// Each member of 0.1.4 without certificates had this in its file of keys.
+const SECRET_OF_ZEROS: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
 /// The values of [`Saved::founding`]. This member has had others, or the operator has given it its state.
 pub const OF_CLUSTER: i32 = 0;
@@ -53,6 +50,9 @@ messages! {
         founding: i32 = 5, int32;
         /// The peer URL of a member of another cluster that has [claimed](super::calls) this one. It is empty otherwise.
         claimed_by: String = 6, string;
+        places: Vec<Place> = 7, message repeated;
+        /// True from its join until it is a member. It has no store yet that would name the others.
+        is_joining: bool = 8, bool;
     }
 }
 
@@ -108,30 +108,37 @@ impl Folder {
         self.replace(CONFIG, config.to_toml().as_bytes())
     }
 
-    /// Never replaces keys, which may be the operator's.
-    pub fn add_open_key(&self) -> Result<(), String> {
-        if self.has_keys() { Ok(()) } else { self.replace(KEYS, OPEN_KEY.as_bytes()) }
-    }
-
-    /// Otherwise `node` would run this member with that key, and admit anybody.
-    pub fn remove_open_key(&self) -> Result<(), String> {
-        let path = self.0.join(KEYS);
-        if !self.has_open_key() {
+    /// Sets a file of keys aside if it admits the key that everybody knows.
+    pub fn drop_key_of_zeros(&self) -> Result<(), String> {
+        let text = fs::read_to_string(self.0.join(KEYS)).unwrap_or_default();
+        // A rotation gives the key an end.
+        if !text.split("[[key]]").any(|key| key.contains(SECRET_OF_ZEROS) && !key.contains("until"))
+        {
             return Ok(());
         }
-        fs::remove_file(&path).map_err(|why| format!("cannot remove {}: {why}", path.display()))
+        let path = self.0.join(KEYS);
+        fs::rename(&path, path.with_added_extension("unused"))
+            .map_err(|why| format!("cannot rename {}: {why}", path.display()))
+    }
+
+    pub fn has_own_key(&self) -> bool {
+        self.0.join(OWN_KEY).symlink_metadata().is_ok()
+    }
+
+    pub fn create_own_key(&self) -> Result<(), Error> {
+        Ok(self.replace(OWN_KEY, &keys::draw()?)?)
+    }
+
+    pub fn load_own_key(&self, places: &Places) -> Result<MemberKeys, String> {
+        MemberKeys::new(self.read(OWN_KEY)?, places)
+            .map_err(|why| format!("{} is damaged: {why}", self.0.join(OWN_KEY).display()))
     }
 
     pub fn has_keys(&self) -> bool {
         self.0.join(KEYS).symlink_metadata().is_ok()
     }
 
-    /// Returns true if the file of keys is as this program has written it.
-    pub fn has_open_key(&self) -> bool {
-        self.read(KEYS).is_ok_and(|keys| keys == OPEN_KEY.as_bytes())
-    }
-
-    /// Takes the keys of the store that this one replaces, so that a recovery does not open the peer port.
+    /// Takes the keys of the store that this one replaces, if the operator has given it any.
     pub fn copy_keys(&self, earlier: &Folder) -> Result<(), Error> {
         if earlier.has_keys() {
             self.replace(KEYS, &earlier.read(KEYS)?)?;

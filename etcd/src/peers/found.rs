@@ -77,7 +77,7 @@ impl Start<'_> {
             None => format!("token {}", self.options.initial_cluster_token),
         };
         let mut config = self.founding_config(&token, &members)?;
-        config.with_member(self.own_config(&name)?).map_err(|why| why.what)?;
+        config.with_member(self.own_config(&name, &others)?).map_err(|why| why.what)?;
         if let Some(restored) = restored {
             (self.tell)(&format!("imports {}", restored.database.display()));
             if database::may_be_stale(&restored.database) {

@@ -29,14 +29,14 @@ impl Start<'_> {
     }
 
     pub(super) fn join(&self, folder: &Folder, others: &[Url]) -> Result<(), Error> {
-        let JoinResponse { name, config, mut names } = self.ask_to_join(others)?;
+        let JoinResponse { name, config, mut names, places } = self.ask_to_join(others)?;
         let config: ClusterConfig = config.parse()?;
         // This checks the name, which becomes a part of paths.
-        let config = config.with_member(self.own_config(&name)?).map_err(|why| why.what)?;
+        let config = config.with_member(self.own_config(&name, others)?).map_err(|why| why.what)?;
         Member::join(&config, folder.path(), &name)?;
         folder.save_config(&config)?;
         names.push(MemberName { of_synod: name.clone(), of_etcd: self.options.name.clone() });
-        Ok(folder.save(&Saved { names, ..self.saved(name, others) })?)
+        Ok(folder.save(&Saved { names, places, is_joining: true, ..self.saved(name, others) })?)
     }
 
     fn ask_to_join(&self, others: &[Url]) -> Result<JoinResponse, Error> {

@@ -9,6 +9,7 @@
 //! | [`start`] | decides which store the member serves, and turns the options into synod's configuration |
 //! | `found`, `join` | the two ways to a new store |
 //! | [`folder`] | what a member keeps of that between two starts |
+//! | [`keys`], [`places`] | how members without certificates know each other |
 //! | [`calls`] | lets a lone founder learn that it belongs to a cluster |
 //! | [`advice`] | what an operator can do, in etcd's commands |
 
@@ -18,7 +19,9 @@ pub mod calls;
 pub mod folder;
 mod found;
 mod join;
+pub mod keys;
 pub mod options;
+pub mod places;
 pub mod start;
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -28,6 +31,8 @@ use synod::cli::Remedy;
 use self::advice::Outcast;
 use self::ask::{Failure, Identity};
 use self::folder::{Folder, MemberName, OF_CLUSTER, Saved};
+use self::keys::MemberKeys;
+use self::places::Places;
 use crate::store::fnv_1a;
 use crate::tls::peers::PeerCertificates;
 use crate::url::Url;
@@ -41,6 +46,8 @@ pub struct Peers {
     pub etcd_name: String,
     /// `None` if the peer URLs have `http`, or `--peer-auto-tls` is on.
     pub certificates: Option<Arc<PeerCertificates>>,
+    /// `None` with certificates, or if the operator has given the members a file of keys.
+    pub keys: Option<Arc<MemberKeys>>,
     folder: Folder,
     saved: Mutex<Saved>,
     /// Is held while the file is written, so that no earlier contents overtake later ones.
@@ -89,6 +96,24 @@ impl Peers {
         if let Some(certificates) = &self.certificates {
             certificates.expect(&self.urls_of_others());
         }
+        true
+    }
+
+    pub fn places(&self) -> Places {
+        Places(self.saved().places.clone())
+    }
+
+    /// Changes which keys are admitted. Returns true if that is news, which [`save`](Self::save) keeps.
+    pub fn change_places(&self, change: impl FnOnce(&mut Places)) -> bool {
+        let Some(keys) = &self.keys else { return false };
+        let mut saved = self.saved();
+        let mut places = Places(saved.places.clone());
+        change(&mut places);
+        if places.0 == saved.places {
+            return false;
+        }
+        keys.admit(&places);
+        saved.places = places.0;
         true
     }
 

@@ -123,7 +123,7 @@ pub struct PeerTls {
     #[arg(long, value_name = "BOOL", env = "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION", num_args = 0..=1)]
     #[arg(require_equals = true, default_missing_value = "true", value_parser = go::boolean)]
     peer_skip_client_san_verification: Option<bool>,
-    /// Allow https without certificates. As with http, peers then encrypt, and admit anybody
+    /// Allow https without certificates. As with http, peers then encrypt, and learn each other's keys once
     #[arg(long, value_name = "BOOL", env = "ETCD_PEER_AUTO_TLS", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = go::boolean)]
     peer_auto_tls: Option<bool>,

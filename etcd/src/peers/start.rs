@@ -23,7 +23,9 @@ use synod::{Address, Member, MemberConfig, RoleKind};
 use super::Peers;
 use super::advice::Outcast;
 use super::folder::{Folder, OF_CLUSTER, Saved};
+use super::keys::MemberKeys;
 use super::options::{ClusterState, InitialCluster, PeerOptions};
+use super::places::Places;
 use crate::Error;
 use crate::api::default;
 use crate::data_dir::{DataDir, store_with_peers};
@@ -161,10 +163,11 @@ pub(super) fn texts(urls: &[Url]) -> Vec<String> {
 }
 
 impl Start<'_> {
-    pub(super) fn own_config(&self, name: &str) -> Result<MemberConfig, Error> {
+    pub(super) fn own_config(&self, name: &str, others: &[Url]) -> Result<MemberConfig, Error> {
         let address = address_of(&self.own_urls[0])?;
-        let member = MemberConfig::new(name, Some(address.clone()), Some(address));
-        Ok(MemberConfig { bind: Some(self.bind), ..member })
+        let mut member = MemberConfig::new(name, Some(address.clone()), Some(address));
+        member.bind = Some(self.bind_for(&texts(others)));
+        Ok(member)
     }
 
     /// Returns the first URL of each other member.
@@ -261,14 +264,15 @@ impl Start<'_> {
 
     /// Brings the folder up to date with the options that count at each start.
     fn resume(self, folder: Folder, listeners: Vec<Listener>) -> Result<Prepared, Error> {
-        let saved = Saved { own_urls: texts(&self.own_urls), ..folder.load()? };
+        let mut saved = Saved { own_urls: texts(&self.own_urls), ..folder.load()? };
+        let bind = self.bind_for(&saved.urls_of_others);
         let address = address_of(&self.own_urls[0])?;
         let mut config = folder.load_config()?;
         for role in [RoleKind::Leader, RoleKind::Acceptor] {
             config.set_address(&saved.name, role, address.clone());
         }
         for member in config.members.iter_mut().filter(|member| member.name == saved.name) {
-            member.bind = Some(self.bind);
+            member.bind = Some(bind);
         }
         let election = Duration::from_millis(self.options.election_timeout);
         let heartbeat = Duration::from_millis(self.options.heartbeat_interval).min(MAX_HEARTBEAT);
@@ -277,24 +281,22 @@ impl Start<'_> {
         // A file that cannot be read again must not replace a good one.
         folder
             .save_config(&config.to_toml().parse().map_err(|why: synod::ConfigError| why.what)?)?;
+        let keys = self.member_keys(&folder, &mut saved)?;
         folder.save(&saved)?;
-        match &self.certificates {
-            Some(_) => folder.remove_open_key()?,
-            None => folder.add_open_key()?,
-        }
         // With these addresses, the member does not take those that the log has for it. It may have moved.
         let own = [
             format!("--leader={address}"),
             format!("--acceptor={address}"),
-            format!("--bind={}", self.bind),
+            format!("--bind={bind}"),
         ];
         let mut for_node =
             vec![saved.name.clone().into(), "--config".into(), folder.config_file().into()];
         for_node.extend(own.map(OsString::from));
-        let warnings = self.warnings(&folder, &listeners);
+        let warnings = self.warnings(bind, &listeners);
         let peers = Peers {
             etcd_name: self.options.name.clone(),
             certificates: self.certificates,
+            keys,
             folder,
             saved: Mutex::new(saved),
             saving: default(),
@@ -309,15 +311,45 @@ impl Start<'_> {
         Ok(Prepared { peers, listeners, for_node, warnings })
     }
 
-    fn warnings(&self, folder: &Folder, listeners: &[Listener]) -> Vec<String> {
+    /// Returns the member's own key, unless it has certificates or the operator's keys.
+    fn member_keys(
+        &self,
+        folder: &Folder,
+        saved: &mut Saved,
+    ) -> Result<Option<Arc<MemberKeys>>, Error> {
+        folder.drop_key_of_zeros()?;
+        if self.certificates.is_some() || folder.has_keys() {
+            return Ok(None);
+        }
+        if saved.places.is_empty() {
+            saved.places = Places::open_at(&saved.urls_of_others).0;
+        }
+        if !folder.has_own_key() {
+            folder.create_own_key()?;
+        }
+        Ok(Some(Arc::new(folder.load_own_key(&Places(saved.places.clone()))?)))
+    }
+
+    /// Returns where the member listens for UDP. It dials from there too, which needs all addresses if a peer has the other
+    /// version of IP.
+    fn bind_for(&self, urls_of_others: &[String]) -> IpAddr {
+        let ips = urls_of_others
+            .iter()
+            .filter_map(|url| url.parse::<Url>().ok()?.bare_host().parse().ok());
+        let is_mixed = ips.into_iter().any(|ip: IpAddr| ip.is_ipv6() != self.bind.is_ipv6());
+        if is_mixed { Ipv6Addr::UNSPECIFIED.into() } else { self.bind }
+    }
+
+    fn warnings(&self, bind: IpAddr, listeners: &[Listener]) -> Vec<String> {
         let own = &self.own_urls[0];
         let mut warnings = Vec::new();
         if let Some(certificates) = &self.certificates {
             warnings.extend(certificates.acceptor.warnings());
-        } else if folder.has_open_key() {
+        }
+        if bind != self.bind {
             warnings.push(format!(
-                "peers need no certificate at {own}: whoever can reach that port can read and write all keys, and \
-                 users protect nothing there. Take https with --peer-cert-file"
+                "a peer has another version of IP, so this member uses UDP port {} at all its addresses",
+                own.port
             ));
         }
         if !own.is_tls && (self.options.tls.has_guards() || self.options.tls.is_automatic()) {

@@ -51,8 +51,12 @@ pub fn read(path: &Path) -> Result<Contents, String> {
 }
 
 pub fn parse(bytes: &[u8]) -> Result<Contents, String> {
-    let text = decode(bytes)
-        .ok_or("it is neither UTF-8 nor UTF-16 with a byte-order mark: save it as UTF-8")?;
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    if is_malformed {
+        return Err(
+            "it is neither UTF-8 nor UTF-16 with a byte-order mark: save it as UTF-8".into()
+        );
+    }
     // The parser would take this letter for the end of the file.
     if text.contains('\0') {
         return Err("it has null bytes: save it as UTF-8".into());
@@ -74,18 +78,6 @@ pub fn parse(bytes: &[u8]) -> Result<Contents, String> {
             }
             _ => return Err(reader.error("settings are written as `name: value`")),
         }
-    }
-}
-
-fn decode(bytes: &[u8]) -> Option<String> {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, []) = rest.as_chunks() else { return None };
-        char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>().ok()
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
     }
 }
 

@@ -10,16 +10,15 @@ pub fn boolean(text: &str) -> Result<bool, &'static str> {
     }
 }
 
-/// Parses a duration of Go, such as `1h30m` or `.5s`, or one with further units, such as `2days`.
-pub fn duration(text: &str) -> Result<Duration, humantime::DurationError> {
-    match of_go(text) {
-        Some(duration) => Ok(duration),
-        None => humantime::parse_duration(text),
+/// Parses a duration of Go, such as `1h30m` or `.5s`.
+pub fn duration(text: &str) -> Result<Duration, &'static str> {
+    if text.trim_prefix('+') == "0" {
+        return Ok(Duration::ZERO);
     }
+    with_units(text).ok_or("take a time such as 30s or 1h30m, in the units ns, us, ms, s, m and h")
 }
 
-/// humantime refuses some of these: a sign, a point without a digit beside it, and a fraction that leaves a remainder.
-fn of_go(text: &str) -> Option<Duration> {
+fn with_units(text: &str) -> Option<Duration> {
     let is_numeric = |letter: char| letter.is_ascii_digit() || letter == '.';
     let mut rest = text.trim_prefix('+');
     let mut sum = Duration::ZERO;

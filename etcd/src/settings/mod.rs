@@ -127,7 +127,7 @@ impl Settings {
         contents.options.retain(Given::counts);
         self.warnings.extend(contents.warnings);
         let in_file = |name| contents.options.iter().find(|own| own.name() == name);
-        // Version 0.1.3 ignored the file, so a member may have relied on the options that it now overrules.
+        // The operator may rely on an option that the file overrules.
         if let Some(guard) =
             others.iter().find(|it| GUARDS.contains(&it.name()) && in_file(it.name()).is_none())
         {

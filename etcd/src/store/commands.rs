@@ -43,8 +43,10 @@ messages! {
         peer_urls: Vec<String> = 3, string repeated;
         client_urls: Vec<String> = 4, string repeated;
         is_learner: bool = 5, bool;
-        /// The value of `--name`. Only a member with options for peers has it, and none of these runs beside 0.1.3.
+        /// The value of `--name`. Only a member with options for peers has it.
         etcd_name: String = 6, string;
+        /// The fingerprint of its [key](crate::peers::keys), if it has one.
+        key: String = 7, string;
     }
     /// See [`plans`](super::plans).
     Plan {

@@ -7,7 +7,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tokio_rustls::rustls::pki_types::pem::{PemObject, SectionKind};
+use tokio_rustls::rustls::pki_types::pem::{self, PemObject, SectionKind};
 use x509_parser::asn1_rs::{Any, FromDer};
 
 /// The size of the largest file, in bytes.
@@ -72,7 +72,7 @@ impl File {
 pub fn objects(bytes: &[u8], wanted: Kind) -> Result<Vec<Object>, String> {
     let objects = match from_der(bytes, wanted) {
         Some(objects) => objects,
-        None => from_pem(&to_ascii(bytes)?, wanted)?,
+        None => from_pem(&encoding_rs::UTF_8.decode(bytes).0, wanted)?,
     };
     if !objects.iter().any(|object| object.kind == wanted) {
         return Err(format!("it has no {} in PEM or DER", wanted.name()));
@@ -91,77 +91,44 @@ fn from_der(bytes: &[u8], kind: Kind) -> Option<Vec<Object>> {
     rest.is_empty().then_some(objects)
 }
 
-/// Drops byte-order marks, the zero bytes of UTF-16, and other letters than ASCII, which only comments have. This also
-/// works for joined files that differ in their encoding.
-fn to_ascii(bytes: &[u8]) -> Result<String, &'static str> {
-    if bytes.windows(4).any(|run| run == [0; 4]) {
-        return Err("it has a run of zero bytes, so a part may be lost: copy it again");
-    }
-    let ascii = bytes.iter().filter(|byte| (1..0x80).contains(*byte));
-    let text: String = ascii.map(|byte| char::from(*byte)).collect();
-    // DER always has one of these tags.
-    if text.contains(|letter| ('\x01'..='\x06').contains(&letter)) {
-        return Err("it is neither PEM nor whole DER: it is cut short, or mixes the two");
-    }
-    Ok(text)
-}
-
 fn from_pem(text: &str, wanted: Kind) -> Result<Vec<Object>, String> {
-    // `cat` joins the two markers if the first file has no last line end.
-    let text = text.replace("----------BEGIN ", "-----\n-----BEGIN ");
-    let mut lines = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.starts_with('#'));
+    if text.contains('\0') {
+        return Err("it is neither PEM nor whole DER: it is cut short, or mixes the two".into());
+    }
+    if wanted == Kind::PrivateKey && text.contains("ENCRYPTED") {
+        return Err("the key has a password: remove it with `openssl pkey`".into());
+    }
     let mut objects = Vec::new();
-    while let Some(line) = lines.next() {
-        let label = line.strip_circumfix("-----BEGIN ", "-----");
-        let Some(label) = label else {
-            if line.contains("--BEG") || line.contains("--END") {
-                // The line is not shown, because it may have a key.
-                let count = objects.len();
-                return Err(format!(
-                    "a marker BEGIN or END is out of place, after {count} whole parts: each must be a line of its own"
-                ));
+    let mut parts = 0;
+    for part in <(SectionKind, Vec<u8>)>::pem_slice_iter(text.as_bytes()) {
+        let (section, der) = part.map_err(|why| match why {
+            pem::Error::MissingSectionEnd { .. } => format!("part {} is cut short", parts + 1),
+            _ => format!("part {} is not valid PEM: {why}", parts + 1),
+        })?;
+        parts += 1;
+        let kind = match section {
+            SectionKind::Certificate => Kind::Certificate,
+            SectionKind::Crl => Kind::RevocationList,
+            SectionKind::PrivateKey | SectionKind::RsaPrivateKey | SectionKind::EcPrivateKey => {
+                Kind::PrivateKey
             }
-            continue;
+            _ => continue,
         };
-        let section = section(label, &mut lines)?;
-        if let Some(kind) = kind_of(label, &section, wanted)? {
-            let decoded = <(SectionKind, Vec<u8>)>::from_pem_slice(section.as_bytes());
-            let (_, der) = decoded.map_err(|_| format!("a part {label} is not valid base64"))?;
-            objects.push(Object { kind, der });
-        }
+        objects.push(Object { kind, der });
+    }
+    // `openssl ecparam -genkey` writes the parameters before the key.
+    let marked = |marker: &str| {
+        text.matches(&format!("-----{marker}")).count()
+            - text.matches(&format!("-----{marker} EC PARAMETERS")).count()
+    };
+    let expected = marked("BEGIN").max(marked("END"));
+    if parts != expected {
+        return Err(format!(
+            "only {parts} of its {expected} parts can be read: each must be a certificate, a key without a password or a list of \
+             revoked certificates, and its BEGIN and its END must each begin a line"
+        ));
     }
     Ok(objects)
-}
-
-/// Takes the lines up to the end of a section, and returns the section with both markers.
-fn section<'a>(label: &str, lines: &mut impl Iterator<Item = &'a str>) -> Result<String, String> {
-    let end = format!("-----END {label}-----");
-    let mut section = format!("-----BEGIN {label}-----\n");
-    for line in lines {
-        section.extend([line, "\n"]);
-        if line == end {
-            return Ok(section);
-        } else if line.contains("-----") {
-            break;
-        }
-    }
-    Err(format!("a part {label} does not end with the line {end}: it may be cut short"))
-}
-
-/// Returns the kind of a section, or `None` if it is safe to skip.
-fn kind_of(label: &str, section: &str, wanted: Kind) -> Result<Option<Kind>, String> {
-    match label {
-        "CERTIFICATE" => Ok(Some(Kind::Certificate)),
-        "X509 CRL" => Ok(Some(Kind::RevocationList)),
-        "CERTIFICATE REQUEST" | "NEW CERTIFICATE REQUEST" => Ok(None),
-        _ if label.ends_with("PARAMETERS") || label.ends_with("PUBLIC KEY") => Ok(None),
-        _ if label.ends_with("PRIVATE KEY") && wanted != Kind::PrivateKey => Ok(None),
-        _ if label == "ENCRYPTED PRIVATE KEY" || section.contains("4,ENCRYPTED") => {
-            Err("the key has a password: remove it with `openssl pkey`".into())
-        }
-        "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY" => Ok(Some(Kind::PrivateKey)),
-        _ => Err(format!("a part {label} cannot be used: convert it with openssl, or remove it")),
-    }
 }
 
 type Parse<T, const N: usize> = fn(&[File; N]) -> Result<T, String>;

@@ -237,13 +237,20 @@ impl Acceptor {
         of_revoked.or(of_trusted).or(identity.problem.clone())
     }
 
-    /// Keeps a finding raised while a file cannot be used: a certificate may then expire, or all clients be refused.
+    /// Says that the certificate in use is about to expire, or has.
+    fn expiry(&self) -> Option<String> {
+        let certificate =
+            Certificate::parse(self.loaded().parts.identity.value.certified.cert.first()?)?;
+        certificate.expiry_warning(Duration::from_secs(UnixTime::now().as_secs()))
+    }
+
+    /// Keeps a finding raised while a file cannot be used, or the certificate must be renewed.
     pub async fn report(self: Arc<Self>, reporter: Reporter, finding: &'static str) {
         let mut had_problem = false;
         loop {
             tokio::time::sleep(PERIOD).await;
             self.current();
-            let problem = self.problem();
+            let problem = self.problem().or_else(|| self.expiry());
             match &problem {
                 None => reporter.clear(finding),
                 Some(message) if had_problem => {

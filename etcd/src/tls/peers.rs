@@ -3,7 +3,7 @@
 //! Whoever is admitted may do everything, whatever users there are. One authority often signs for clients too. So a
 //! peer's certificate must also name its address, as that of a client seldom does. etcd admits one without any names.
 //!
-//! A member's own certificate is checked like any other, also when it connects to itself: others may have the same one.
+//! A member's own certificate is checked like any other: others may have the same one.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -159,7 +159,7 @@ impl synod::Certificates for PeerCertificates {
         if let Err(why) = &checked {
             let (own, _) = self.own(is_client);
             let advice = if own.first().map(Vec::as_slice) == chain.first().copied() {
-                ". That is this member's own certificate, with which it also connects to itself: renew it"
+                ". That is this member's own certificate too: renew it"
             } else {
                 ""
             };

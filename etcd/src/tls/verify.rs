@@ -6,7 +6,7 @@
 
 use std::cell::RefCell;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
@@ -240,7 +240,7 @@ pub struct Usage {
 impl Usage {
     fn check(self, certificate: &Certificate) -> Result<(), String> {
         let now = Duration::from_secs(self.now.as_secs());
-        let date = |time| humantime::format_rfc3339_seconds(UNIX_EPOCH + time);
+        let date = super::x509::date;
         if now < certificate.not_before {
             Err(format!("{certificate} is not valid before {}", date(certificate.not_before)))
         } else if now > certificate.not_after {

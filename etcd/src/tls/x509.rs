@@ -118,6 +118,20 @@ impl Certificate {
         })
     }
 
+    /// Returns a warning during the last tenth of its life, but for at most 30 days, and after its end. Tools renew a
+    /// certificate earlier than that.
+    pub fn expiry_warning(&self, now: Duration) -> Option<String> {
+        let notice = (self.not_after.saturating_sub(self.not_before) / 10)
+            .min(Duration::from_hours(30 * 24));
+        let verb = if now > self.not_after { "has expired" } else { "expires" };
+        (now + notice > self.not_after).then(|| {
+            format!(
+                "{self} {verb} at {}, and no new connection works after that: renew it",
+                date(self.not_after)
+            )
+        })
+    }
+
     /// Fails if its key can neither be used nor checked.
     pub fn check_key(&self) -> Result<(), String> {
         let Some(algorithm) = &self.unsupported_key else { return Ok(()) };
@@ -144,6 +158,11 @@ impl Certificate {
         }
         self.check_key()
     }
+}
+
+/// Shows a time since 1970.
+pub fn date(time: Duration) -> jiff::Timestamp {
+    jiff::Timestamp::from_second(time.as_secs().cast_signed()).unwrap_or(jiff::Timestamp::MAX)
 }
 
 impl fmt::Display for Certificate {

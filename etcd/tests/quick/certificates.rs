@@ -113,12 +113,9 @@ async fn every_list_of_a_joined_file_counts() {
     let [first, second] = [a.revoke(&of_a), b.revoke(&of_b)];
     let folder = Folder::new(&[&a, &b]);
     for joined in [
-        format!("{}{second}", first.trim_end()).into_bytes(),
-        format!("{first}\u{feff}{second}").into_bytes(),
-        format!("{}\u{feff}{}", first.trim_end(), second.replace('\n', "\r\n")).into_bytes(),
-        format!("Issuer: Zoë\n{first}  {}", second.replace('\n', "\n  ")).into_bytes(),
-        [first.clone().into_bytes(), utf16(&second)].concat(),
-        [utf16(&first), second.clone().into_bytes()].concat(),
+        format!("{first}{second}").into_bytes(),
+        format!("\u{feff}Issuer: Zoë\n{first}{}", second.replace('\n', "\r\n")).into_bytes(),
+        utf16(&format!("{first}{second}")),
         [&first, &second].map(|list| der(list, Kind::RevocationList)).concat(),
         // Like etcd, it does not ask who has issued a list.
         [b.revoke(&of_a), Holder::root("other").revoke(&of_b)].concat().into_bytes(),
@@ -129,8 +126,16 @@ async fn every_list_of_a_joined_file_counts() {
         assert_refused(folder.connect(&server, &of_a).await, "\"of a\" is revoked");
         assert_refused(folder.connect(&server, &of_b).await, "\"of b\" is revoked");
     }
+    for hidden in [
+        format!("{}{second}", first.trim_end()).into_bytes(),
+        format!("{first}\u{feff}{second}").into_bytes(),
+        format!("{first}  {}", second.replace('\n', "\n  ")).into_bytes(),
+    ] {
+        folder.write("revoked", hidden);
+        assert_refused(folder.start(), "must each begin a line");
+    }
     fs::remove_file(folder.path("revoked")).unwrap();
-    folder.write("trusted", [a.pem.trim_end(), &first, "\u{feff}", &b.pem].concat());
+    folder.write("trusted", [&a.pem[..], &first, &b.pem].concat());
     let server = folder.start().unwrap();
     folder.connect(&server, &of_b).await.unwrap();
     assert_refused(folder.connect(&server, &of_a).await, "is revoked");
@@ -144,13 +149,14 @@ fn a_file_with_a_part_that_cannot_be_read_is_refused() {
     let folder = Folder::new(&[&root]);
     for (second, words) in [
         (list[..list.len() / 2].into(), "cut short"),
-        (list[..9].into(), "out of place"),
-        (list[9..].into(), "out of place"),
-        (format!("# {list}").into_bytes(), "out of place"),
-        (list.replace("X509 CRL", "PKCS7").into_bytes(), "PKCS7"),
+        (list[..12].into(), "part 2"),
+        (list[9..].into(), "only 1 of its 2 parts"),
+        (format!("# {list}").into_bytes(), "only 1 of its 2 parts"),
+        (list.replace("X509 CRL", "PKCS7").into_bytes(), "only 1 of its 2 parts"),
         (list.replacen("\nM", "\n?", 1).into_bytes(), "base64"),
         (root.pem.replace("CERTIFICATE", "X509 CRL").into_bytes(), "malformed"),
-        (vec![0; list.len()], "zero bytes"),
+        (vec![0; list.len()], "cut short"),
+        (utf16(&list), "mixes"),
         (binary.clone(), "mixes"),
     ] {
         folder.write("revoked", [list.as_bytes(), &second].concat());

@@ -209,12 +209,14 @@ fn a_crash_leaves_the_old_store_or_the_whole_new_one() {
 async fn the_operators_keys_outlast_a_start_and_a_forced_one() {
     let mut cluster = grown(2).await;
     let folder = cluster.data_dir(0).join("synod");
-    cluster.must(&["auth", "rotate", "--config", folder.join("cluster.toml").to_str().unwrap()]);
-    let rotated = fs::read(folder.join("cluster.keys")).unwrap();
+    cluster.must(&["auth", "init", "--config", folder.join("cluster.toml").to_str().unwrap()]);
+    let keys = fs::read(folder.join("cluster.keys")).unwrap();
+    fs::copy(folder.join("cluster.keys"), cluster.data_dir(1).join("synod/cluster.keys")).unwrap();
+    cluster.run(1, &[]);
     for more in [&[][..], &[FORCE]] {
         cluster.run(0, more);
         cluster.client(0).await;
-        assert!(fs::read(folder.join("cluster.keys")).unwrap() == rotated, "{more:?}");
+        assert!(fs::read(folder.join("cluster.keys")).unwrap() == keys, "{more:?}");
     }
 }
 

@@ -19,6 +19,7 @@ mod members;
 mod metrics;
 mod operation;
 mod peer_certificates;
+mod peer_keys;
 mod permissions;
 mod responses;
 mod restore;

@@ -26,7 +26,6 @@ async fn founders_need_only_etcds_options_and_an_empty_one_is_refused_later() {
     members.sort();
     let expected = [0, 1, 2].map(|n| (peer_name(n), vec![cluster.peer_url(n)], false));
     assert_eq!(members, expected);
-    assert!(cluster.log(0).contains("users protect nothing there"));
     let file = format!("{}.etcd/synod/cluster.toml", peer_name(0));
     assert!(cluster.must(&["member", "list", "--config", &file]).contains("primary"));
 
@@ -237,6 +236,23 @@ async fn a_member_moves_to_a_name_of_its_own_address() {
     cluster.log_with(2, "epoch 1 begins").await;
 }
 
+#[tokio::test]
+async fn peers_may_have_different_versions_of_ip() {
+    if std::net::UdpSocket::bind("[::1]:0").is_err() {
+        return eprintln!("skipped: this machine has no IPv6");
+    }
+    let mut cluster = Cluster::empty(2, &[]).for_peers();
+    let urls = [cluster.peer_url(0), cluster.peer_url(1).replace("127.0.0.1", "[::1]")];
+    let list =
+        format!("--initial-cluster={}={},{}={}", peer_name(0), urls[0], peer_name(1), urls[1]);
+    for (n, url) in urls.iter().enumerate() {
+        cluster.run_among(n, &[], &[&list, &format!("--listen-peer-urls={url}")]);
+    }
+    for n in 0..2 {
+        cluster.client(n).await.put(put("a", "1")).await.unwrap();
+    }
+}
+
 /// Linux has all addresses of 127.0.0.0/8.
 #[cfg(target_os = "linux")]
 #[tokio::test]
@@ -244,28 +260,27 @@ async fn the_log_says_if_only_tcp_gets_through() {
     use tokio::net::{TcpListener, TcpStream};
 
     let mut cluster = Cluster::empty(2, &[]).for_peers();
-    let port = cluster.port + 9;
-    let firewall = TcpListener::bind(("127.0.0.2", port)).await.unwrap();
-    tokio::spawn(async move {
-        while let Ok((mut outside, _)) = firewall.accept().await {
-            if let Ok(mut inside) = TcpStream::connect(("127.0.0.1", port)).await {
-                tokio::spawn(async move {
-                    tokio::io::copy_bidirectional(&mut outside, &mut inside).await
-                });
+    let ports = [8, 9].map(|offset| cluster.port + offset);
+    // One direction would be enough for the members.
+    for port in ports {
+        let firewall = TcpListener::bind(("127.0.0.2", port)).await.unwrap();
+        tokio::spawn(async move {
+            while let Ok((mut outside, _)) = firewall.accept().await {
+                if let Ok(mut inside) = TcpStream::connect(("127.0.0.1", port)).await {
+                    tokio::spawn(async move {
+                        tokio::io::copy_bidirectional(&mut outside, &mut inside).await
+                    });
+                }
             }
-        }
-    });
-    let list = format!(
-        "--initial-cluster={}={},{}=http://127.0.0.2:{port}",
-        peer_name(0),
-        cluster.peer_url(0),
-        peer_name(1)
-    );
+        });
+    }
+    let [one, other] = [0, 1].map(|n| format!("{}=http://127.0.0.2:{}", peer_name(n), ports[n]));
+    let list = format!("--initial-cluster={one},{other}");
     for n in 0..2 {
         cluster.run_among(n, &[], &[&list]);
     }
     cluster
-        .log_with(0, &format!("http://127.0.0.2:{port} answers over TCP, but not over UDP"))
+        .log_with(0, &format!("http://127.0.0.2:{} answers over TCP, but not over UDP", ports[1]))
         .await;
 }
 

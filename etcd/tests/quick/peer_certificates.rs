@@ -4,6 +4,7 @@ use std::assert_matches;
 use std::fs;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use synod::Certificates;
 use synod_etcd::api::*;
@@ -18,7 +19,6 @@ use crate::common::certificates::Holder;
 use crate::common::cluster::*;
 use crate::common::users::CHEAP_PASSWORDS;
 use crate::common::*;
-use crate::services::http_text;
 
 /// Writes the files of a peer, and returns its options.
 fn save(folder: &TempDir, name: &str, holder: &Holder, trusted: &[&Holder]) -> Vec<String> {
@@ -214,37 +214,41 @@ async fn a_running_member_takes_a_new_authority_and_shows_its_new_certificate() 
     assert_eq!(cluster.client(1).await.range(get("a")).await.unwrap().count, 1);
 }
 
-/// The others refuse the connections that the follower opens. Theirs carry its reads, but not its writes.
+/// The others refuse the connections that the follower opens. Theirs carry its writes too.
 #[tokio::test]
-async fn a_follower_that_can_read_but_not_write_says_that_it_has_no_leader() {
+async fn a_follower_that_cannot_dial_writes_on_the_connections_of_the_others() {
     let mut cluster = Cluster::empty(3, &[]).for_peers().with_https_for_peers();
     let root = Holder::root("root");
     fs::write(cluster.path("crl"), root.revoke(&root.issue("nobody"))).unwrap();
     let as_server = save(&cluster.folder, "server", &root.issue("server"), &[&root]);
     let as_clients = ["a", "b", "c"].map(|name| root.issue(name));
+    let mut all_options = Vec::new();
     for (n, holder) in as_clients.iter().enumerate() {
         let files = save(&cluster.folder, &peer_name(n), holder, &[]);
         let mut options = vec!["--peer-crl-file=crl".to_owned()];
         options.extend(files[..2].iter().map(|option| option.replace("--peer-", "--peer-client-")));
-        cluster.run(n, &[words(&as_server), words(&options)].concat());
+        options.extend(as_server.iter().cloned());
+        cluster.run(n, &words(&options));
+        all_options.push(options);
     }
     let follower = (cluster.primary().await + 1) % 3;
-    let (etcd, url) = (cluster.client(follower).await, cluster.url(follower));
-    let lease = LeaseId { id: etcd.lease(3600).await };
     cluster.log_with(follower, "ready for clients").await;
 
     fs::write(cluster.path("next"), root.revoke(&as_clients[follower])).unwrap();
     fs::rename(cluster.path("next"), cluster.path("crl")).unwrap();
-    let reads_without_a_leader = async || {
-        for _ in 0..10 {
-            etcd.range(get("a")).await.ok()?;
-            etcd.status().await.ok().filter(|status| status.leader == 0)?;
-        }
-        Some(())
-    };
-    eventually("the follower reads, and has no leader", reads_without_a_leader).await;
-    assert_eq!(http_text(&url, "GET /health", "").await.0, 503);
-    assert!(http_text(&url, "GET /metrics", "").await.1.contains("\netcd_server_has_leader 0\n"));
-    assert_eq!(etcd.alarm(default()).await, Err(NO_LEADER));
-    assert_eq!(etcd.renew(lease).await, Err(NO_LEADER));
+    cluster.run(follower, &words(&all_options[follower]));
+    cluster.log_with((follower + 1) % 3, "is revoked").await;
+    let etcd = cluster.client(follower).await;
+    eventually("the follower writes", async || etcd.put(put("a", "1")).await.ok()).await;
+}
+
+#[tokio::test]
+async fn a_member_warns_before_its_certificate_expires() {
+    let mut cluster = Cluster::empty(1, &[]).for_peers().with_https_for_peers();
+    let root = Holder::root("root");
+    let expiring = Holder::new("member", Some(&root), |params| {
+        params.not_after = (SystemTime::now() + Duration::from_hours(24)).into();
+    });
+    cluster.run(0, &words(&save(&cluster.folder, "member", &expiring, &[&root])));
+    cluster.log_with(0, "expires at").await;
 }

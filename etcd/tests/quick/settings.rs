@@ -243,7 +243,7 @@ fn synods_own_arguments_pass() {
 }
 
 #[test]
-fn durations_are_gos_and_those_of_earlier_versions() {
+fn durations_are_gos() {
     let seconds = |text| go::duration(text).ok().map(|it| it.as_secs_f64());
     for (text, expected) in [
         ("1h30m", 5400.0),
@@ -253,12 +253,12 @@ fn durations_are_gos_and_those_of_earlier_versions() {
         ("+1.s", 1.0),
         ("250000\u{b5}s", 0.25),
         ("0", 0.0),
-        ("2days", 172_800.0),
-        ("1h 30min", 5400.0),
     ] {
         assert_eq!(seconds(text), Some(expected), "{text}");
     }
-    for text in ["", "h", "1", "1h5", "-1s", "1.2.3s", ".s", "1e9s", "99999999999999999999h"] {
+    for text in
+        ["", "h", "2days", "1", "1h5", "-1s", "1.2.3s", ".s", "1e9s", "99999999999999999999h"]
+    {
         assert_eq!(seconds(text), None, "{text}");
     }
     assert_eq!(go::duration("100ms"), Ok(Duration::from_millis(100)));

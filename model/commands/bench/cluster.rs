@@ -76,61 +76,14 @@ pub(crate) struct Args {
     json: bool,
 }
 
-/// The options of `synod bench durable`. The command `synod bench durable` dates from the first release, and measures a
-/// single cluster.
-#[derive(Debug, Parser)]
-pub(crate) struct DurableArgs {
-    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=4096))]
-    clients: u16,
-    #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..))]
-    commands: u64,
-    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=16_384))]
-    value: u16,
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
-    members: u16,
-    #[command(flatten)]
-    datagrams: DatagramArgs,
-    #[arg(long)]
-    data: Option<PathBuf>,
-    #[arg(long)]
-    json: bool,
-}
-
-impl DurableArgs {
-    /// Converts the options of `synod bench durable` to those of `synod bench cluster`.
-    pub(super) fn to_cluster(&self) -> Args {
-        Args {
-            clients: vec![self.clients],
-            value: vec![self.value],
-            members: vec![self.members],
-            commands: Some(self.commands),
-            independent: false,
-            rate: None,
-            datagrams: self.datagrams,
-            rounds: 1,
-            data: self.data.clone(),
-            plot: None,
-            json: self.json,
-        }
-    }
-}
-
 #[derive(Debug, Serialize)]
 struct Json {
     rounds: u16,
     clusters: Vec<Report>,
 }
 
-#[derive(Debug, Serialize)]
-struct DurableJson<'r> {
-    commands: u64,
-    #[serde(flatten)]
-    report: &'r Report,
-}
-
-/// Runs the measurements that the options describe. The argument `durable` is true if the command is
-/// `synod bench durable`.
-pub(super) fn run(args: &Args, durable: bool) -> Verdict {
+/// Runs the measurements that the options describe.
+pub(super) fn run(args: &Args) -> Verdict {
     let drawing = match args.plot.as_deref().map(NewFile::at).transpose() {
         Ok(drawing) => drawing,
         Err(error) => return fail(error, Verdict::BadUse),
@@ -148,10 +101,7 @@ pub(super) fn run(args: &Args, durable: bool) -> Verdict {
         file.write(&draw(&clusters).map_err(|error| format!("cannot draw: {error}"))?)
     });
     let are_sound = clusters.iter().all(|report| report.verified);
-    if args.json && durable {
-        let reports = clusters.iter();
-        reports.for_each(|report| json(&DurableJson { commands: report.load.done, report }));
-    } else if args.json {
+    if args.json {
         json(&Json { rounds: args.rounds, clusters });
     } else {
         show(&clusters);

@@ -23,8 +23,6 @@ pub(crate) struct Args {
 enum What {
     Engine(engine::Args),
     Cluster(cluster::Args),
-    #[command(hide = true)]
-    Durable(cluster::DurableArgs),
     Quorums(quorums::Args),
     Pump(pump::Args),
     Work(work::Args),
@@ -33,23 +31,9 @@ enum What {
 pub(crate) fn run(args: &Args) -> Verdict {
     match &args.what {
         What::Engine(args) => engine::run(args),
-        What::Cluster(args) => cluster::run(args, false),
-        What::Durable(args) => cluster::run(&args.to_cluster(), true),
+        What::Cluster(args) => cluster::run(args),
         What::Quorums(args) => quorums::run(args),
         What::Pump(args) => pump::run(args),
         What::Work(args) => work::run(args),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::assert_matches;
-
-    use super::*;
-
-    #[test]
-    fn the_name_of_earlier_versions_works() {
-        let args = ["bench", "durable", "--clients", "64", "--commands", "1000000", "--json"];
-        assert_matches!(Args::try_parse_from(args).unwrap().what, What::Durable(_));
     }
 }

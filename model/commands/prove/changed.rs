@@ -244,8 +244,6 @@ struct JsonChange {
 struct JsonExplanation {
     obligation: String,
     explanation: Option<String>,
-    /// The first release used this name for the field `explanation`.
-    story: Option<String>,
 }
 
 pub(super) fn stories(changes: &[Without], as_json: bool) -> Result<Verdict, ProveError> {
@@ -258,11 +256,7 @@ pub(super) fn stories(changes: &[Without], as_json: bool) -> Result<Verdict, Pro
             let explanation =
                 countermodel.as_ref().map(|c| Explanation::new(&specification, obligation, c));
             let explanation = explanation.map(|explanation| explanation.to_string());
-            JsonExplanation {
-                obligation: obligation.to_string(),
-                story: explanation.clone(),
-                explanation,
-            }
+            JsonExplanation { obligation: obligation.to_string(), explanation }
         });
         let (kind, name) = kind_and_name(*without);
         all.push(JsonChange { kind, name, words: words(*without), fails });

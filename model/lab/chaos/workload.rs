@@ -39,12 +39,6 @@ pub trait Workload: Clone + Send + 'static {
     /// Tells this client's workload which answer the client has received.
     fn on_answer(&mut self, _answer: &Answer) {}
 
-    /// Has no effect: the experiment counts how often clients request each command.
-    #[deprecated(note = "it has no effect")]
-    fn is_unique(&self, _command: &[u8]) -> bool {
-        false
-    }
-
     /// Performs additional checks on the outcomes of all requests, without using the log. Returns a description of the
     /// problem, if there is one.
     fn judge(&self, _exchanges: &[Exchange]) -> Option<String> {

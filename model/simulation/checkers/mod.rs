@@ -112,7 +112,7 @@ impl Checkers {
             messages: MessageChecker::new(cluster),
             delivery: DeliveryChecker::default(),
             order: OrderChecker::default(),
-            turns: TurnChecker::new(cluster, expectations.largest_command),
+            turns: TurnChecker::default(),
             states: StateChecker::default(),
             disks: DiskChecker::new(cluster, random),
             files: FileChecker::default(),

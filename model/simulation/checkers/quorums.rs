@@ -23,8 +23,8 @@ type Set = usize;
 
 #[derive(Debug)]
 pub struct Quorums {
-    /// The number of datagrams that the largest command takes.
-    fragments: usize,
+    /// The number of packets that the largest command takes.
+    packets: usize,
     /// The epochs whose quorums are needed.
     memberships: BTreeMap<u32, Membership>,
     /// For each member, since when it has been sound and connected to the clients.
@@ -39,7 +39,7 @@ impl Quorums {
     pub(super) fn new(cluster: &Cluster, largest_command: usize) -> Self {
         let count = cluster.members.len();
         Quorums {
-            fragments: 1 + largest_command / cluster.settings.network.mtu,
+            packets: 1 + largest_command / cluster.settings.network.mtu,
             memberships: BTreeMap::from([(0, cluster.config.founding())]),
             sound_since: vec![None; count],
             linked_since: vec![vec![None; count]; count],
@@ -65,7 +65,7 @@ impl Quorums {
         let are_linked =
             |one, other| !faulty.contains(&(one, other)) && !faulty.contains(&(other, one));
         let Noise { lost, corrupted, late, .. } = cluster.links.noise;
-        let is_quiet = (lost + corrupted) as usize * self.fragments < MAX_LOST && late < MAX_LATE;
+        let is_quiet = (lost + corrupted) as usize * self.packets < MAX_LOST && late < MAX_LATE;
         // The first start of a member needs answers from more peers than a quorum has.
         let may_found = faulty.is_empty() && cluster.listed().all(|member| member.is_sound(now));
         for (number, member) in cluster.members.iter().enumerate() {

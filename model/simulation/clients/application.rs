@@ -79,9 +79,12 @@ impl Application {
         let places: Vec<Place> = leaders.map(|role| role.place).collect();
         let own_leader = if random.bool() { random.choice(places) } else { None };
         let local_link = own_leader.map(|place| Arc::clone(&cluster.role_at(place).local_link));
+        if let Some(leader) = own_leader {
+            cluster.embed_client(socket.place, leader);
+        }
         let connect = move |net: Net| {
             let net = match local_link {
-                Some(local_link) => net.with_local_link(local_link)?,
+                Some(local_link) => net.with_local_link(&local_link)?,
                 None => net,
             };
             SharedClient::over(Arc::new(net), &config)
@@ -135,11 +138,6 @@ impl Application {
             fail!("the thread of a shared client has ended");
         };
         self.check_names()?;
-        if let Some(leader) = self.own_leader
-            && cluster.role_at(leader).local_link.has_frames()
-        {
-            cluster.wake(leader);
-        }
         let mut has_repeated = false;
         for mut task in std::mem::take(&mut self.tasks) {
             match Pin::new(&mut task.pending).poll(&mut Context::from_waker(Waker::noop())) {

@@ -209,7 +209,6 @@ impl BackupClient {
         }
         let download =
             Download::new(("the leader", below), file, (TIMEOUT, self.socket.clock.now()))
-                .over(&self.net)
                 .buggified(self.socket.environment.buggify());
         self.current = Some(Current { leader, download, disk, known, waits_since: None });
         Ok(())

@@ -4,7 +4,6 @@
 //! socket, it hands control back. So the run stays deterministic.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -19,9 +18,8 @@ use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::net::pump::Received;
-use crate::net::quic::Quic;
+use crate::net::quic::Ways;
 use crate::wire::datagram::Datagram;
-use crate::wire::me::Me;
 
 /// The real time after which a thread that has not handed control back counts as hung.
 const HUNG: Duration = Duration::from_secs(60);
@@ -127,23 +125,19 @@ impl Link for BlockingLink {
         self.socket.endpoint.send(to, frame)
     }
 
-    fn address(&self, of: Party) -> Option<SocketAddr> {
-        self.socket.endpoint.address(of)
+    fn addresses(&self, of: Party) -> Ways {
+        self.socket.endpoint.addresses(of)
     }
 
     fn admit(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
         self.socket.endpoint.admit(received, buffer, frames);
     }
 
-    fn quic(&self) -> Option<&Quic> {
-        Link::quic(&self.socket.endpoint)
-    }
-
     fn handshake_wait(&self, member: Party) -> Option<Duration> {
         self.socket.endpoint.handshake_wait(member)
     }
 
-    fn place(&self, me: &Me, book: &[(Party, Address)]) {
-        Link::place(&self.socket.endpoint, me, book);
+    fn place(&self, book: &[(Party, Address)]) {
+        Link::place(&self.socket.endpoint, book);
     }
 }

@@ -206,8 +206,7 @@ impl Client {
     /// Lets a client that [is done](Self::is_done) send one more command if it does not know this epoch. Returns false
     /// if it does.
     pub(super) fn update(&mut self, cluster: &mut Cluster, epoch: u32) -> Result<bool, Failure> {
-        // A client's frames have its epoch plus one in this field.
-        if self.net.header(Party::Client).entry_count > u64::from(epoch) {
+        if self.net.header(Party::Client).epoch >= Some(epoch) {
             return Ok(false);
         }
         if self.outdated_commands == MAX_OUTDATED_COMMANDS {
@@ -231,10 +230,8 @@ impl Client {
     ) -> Result<Option<Time>, Failure> {
         let now = cluster.now();
         // The process ends just before an answer reaches it. A new one would not know how long the old one has waited.
-        // If it could end at each fragment, a large answer would cause several new processes, which all ask for it again.
-        let may_end = self.pace.timeout < NEVER
-            && !self.open.is_empty()
-            && self.socket.endpoint.has_whole_frame();
+        let may_end =
+            self.pace.timeout < NEVER && !self.open.is_empty() && self.socket.endpoint.has_news();
         if may_end && one_in(&mut self.random, self.pace.lifetime) {
             self.socket.endpoint.discard_arrived();
             self.restart(now).map_err(Failure::new)?;

@@ -16,7 +16,7 @@ use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::Failure;
-use crate::model::simulation::random::{millis, one_in, one_of};
+use crate::model::simulation::random::{millis, one_of};
 use crate::wire::me::Me;
 use crate::wire::{HEADER, Header, Kind, encode_one, seal};
 
@@ -60,18 +60,13 @@ impl Forger {
         if self.garbles && self.random.bool() {
             frame = self.garble(header, frame);
         }
-        // The machine may be off.
-        let _ = self.socket.endpoint.send_to(role.place, None, &frame);
+        self.socket.endpoint.send_to(role.place, &frame);
         Ok(self.sends_at)
     }
 
-    /// Cuts the message of a frame short, and gives the frame any kind, or a version that nobody speaks.
-    fn garble(&mut self, mut header: Header, mut frame: Vec<u8>) -> Vec<u8> {
+    /// Cuts the message of a frame short, and gives the frame any kind.
+    fn garble(&mut self, header: Header, mut frame: Vec<u8>) -> Vec<u8> {
         frame.truncate(self.random.usize(HEADER + 1..frame.len()));
-        if one_in(&mut self.random, 8) {
-            // Only frames between members have the sender's version.
-            header = Header { from: Party::Leader(BALLOT.leader), version: u8::MAX, ..header };
-        }
         seal(one_of(&mut self.random, &Kind::ALL), header, frame).unwrap_or_default()
     }
 

@@ -134,7 +134,7 @@ impl Watcher {
 
     fn ask(&self, source: &Source, request: StatusRequest) {
         if let Ok(frame) = encode_one(self.net.me().header(source.party, 0), &request) {
-            let _ = self.socket.endpoint.send_to(source.place, None, &frame);
+            self.socket.endpoint.send_to(source.place, &frame);
         }
     }
 

@@ -4,11 +4,15 @@ use std::collections::BTreeMap;
 
 use super::endpoint::{Endpoint, Place, Sent};
 use super::environment::Time;
+use super::whole::WholeFrame;
 use crate::wire::datagram::Datagram;
 
 #[derive(Debug)]
 pub(super) enum Due {
+    /// A packet of QUIC arrives, or garbage.
     Arrival(Place, Datagram),
+    /// A whole frame arrives, in a cluster without QUIC.
+    WholeFrame(Place, Box<WholeFrame>),
     /// A frame arrives from the other role of the same member. It needs no key.
     LocalFrame(Place, Datagram),
     /// The endpoint at this place gives a frame to its connections.

@@ -1,8 +1,8 @@
-//! The sockets of the simulated network. An endpoint seals and splits frames as a real socket does, and keeps the
-//! datagrams until the cluster carries them. A frame that goes by [QUIC](super::quic) is kept whole.
+//! The sockets of the simulated network. An endpoint keeps the frames that it is given until the cluster carries them: by
+//! [QUIC](super::quic), or whole.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
-use synod_paxos::limits::MAX_DATAGRAM;
 use synod_paxos::{Instance, Invariants};
 
 use super::certificates::SimulatedCertificates;
@@ -22,19 +21,16 @@ use crate::client::net::Link;
 use crate::config::{Address, ClusterConfig};
 use crate::host::gossip::Observer;
 use crate::membership::Membership;
-use crate::membership::party::Party;
+use crate::membership::party::{Party, without_channel};
 use crate::model::simulation::mutants::ShellFault;
 use crate::net::pump::Received;
-use crate::net::quic::{self, Addressee, Quic, Ticket};
+use crate::net::quic::{self, Addressee, Quic, Ticket, Ways};
 use crate::net::udp::{self, Transport};
 use crate::storage::snapshots::Transfer;
-use crate::wire::authenticator::{Authenticator, room, untagged};
 use crate::wire::datagram::Datagram;
-use crate::wire::fragments::Assembly;
-use crate::wire::keys::{Access, Keyring, Quota};
-use crate::wire::me::Me;
+use crate::wire::keys::{Access, Key, Keyring, Quota};
 use crate::wire::reference::Reference;
-use crate::wire::{Framed, Kind, encode_one, open};
+use crate::wire::{Framed, Header, encode_one, open, seal};
 
 /// The number of a party in a run. A party is either a role of a member, or a client. The members' roles get the first
 /// numbers, in the order of [`ClusterConfig::parties`], and the clients get the numbers after them.
@@ -68,28 +64,11 @@ pub struct Sent {
     pub by: Carriage,
 }
 
-impl Sent {
-    pub fn plain(at: Duration, to: Place, bytes: Vec<u8>) -> Self {
-        Sent { at, to, bytes, by: Carriage::Plain }
-    }
-}
-
 #[derive(Debug)]
 pub enum Carriage {
-    /// The bytes are a datagram.
-    Plain,
-    /// The bytes are a frame for the sender's connections.
-    Quic(Addressee, Option<Ticket>),
-    /// The bytes are a frame for the other role of the same member.
+    Network(Addressee, Option<Ticket>),
+    /// The frame is for the other role of the same member.
     Memory,
-}
-
-/// What has reached a client.
-#[derive(Debug)]
-pub(super) enum Arrival {
-    /// Its tag is not checked yet.
-    Plain(Datagram),
-    Frame(Datagram),
 }
 
 /// What all endpoints of a cluster share.
@@ -102,12 +81,12 @@ pub struct Topology {
     addresses: Arc<BTreeMap<Address, Place>>,
     /// For each role, the place of its address.
     sockets: Arc<[Place]>,
-    /// The places of roles on machines that are off.
-    off: Arc<Mutex<BTreeSet<Place>>>,
     pub(super) fault: Option<ShellFault>,
-    pub(super) has_keys: bool,
-    /// See [`Settings::encrypted_from`](super::settings::Settings::encrypted_from).
-    pub(super) encrypted_from: Option<u8>,
+    has_keys: bool,
+    /// See [`Settings::has_quic`].
+    pub(super) has_quic: bool,
+    /// The round trip that is reported without QUIC, which would measure it.
+    round_trip: Duration,
     has_certificates: bool,
     quota: Arc<Quota>,
     /// The number of times that half of the key files have changed.
@@ -117,27 +96,22 @@ pub struct Topology {
 }
 
 impl Topology {
-    pub fn new(
-        config: &ClusterConfig,
-        has_keys: bool,
-        quota: u64,
-        fault: Option<ShellFault>,
-    ) -> Self {
-        let is_too_large = fault == Some(ShellFault::FragmentsNeeded);
+    /// Returns a network that carries whole frames, and has no keys.
+    pub fn new(config: &ClusterConfig) -> Self {
         let mut addresses = BTreeMap::new();
         let each = config.parties().zip(0..);
         let sockets = each.map(|((_, at), place)| *addresses.entry(at.clone()).or_insert(place));
         Topology {
             sockets: sockets.collect(),
-            datagram: if is_too_large { MAX_DATAGRAM } else { config.path() },
+            datagram: config.max_packet(),
             places: Arc::new(config.parties().map(|(party, _)| party).zip(0..).collect()),
             addresses: Arc::new(addresses),
-            off: Arc::default(),
-            fault,
-            has_keys,
-            encrypted_from: None,
+            fault: None,
+            has_keys: false,
+            has_quic: false,
+            round_trip: Duration::ZERO,
             has_certificates: false,
-            quota: Arc::new(tenant_quota(quota)),
+            quota: Arc::new(tenant_quota(u64::MAX)),
             key_steps: 0,
             opened: Arc::default(),
         }
@@ -149,9 +123,18 @@ impl Topology {
         config: &ClusterConfig,
         fault: Option<ShellFault>,
     ) -> Self {
-        let plain = Topology::new(config, settings.has_keys, settings.quota, fault);
-        let Settings { encrypted_from, has_certificates, .. } = *settings;
-        Topology { encrypted_from, has_certificates, ..plain }
+        let Settings { has_keys, has_quic, has_certificates, quota, network, .. } = *settings;
+        let quota = Arc::new(tenant_quota(quota));
+        let round_trip = 2 * network.delay + network.jitter;
+        Topology {
+            fault,
+            has_keys,
+            has_quic,
+            round_trip,
+            has_certificates,
+            quota,
+            ..Topology::new(config)
+        }
     }
 
     /// Returns the place whose address the party at this place has.
@@ -175,26 +158,7 @@ impl Topology {
         let addresses = Arc::new(aliases.chain(BTreeMap::clone(&self.addresses)).collect());
         Topology { addresses, ..self.clone() }
     }
-
-    /// Switches the machine of the role at this place off or on.
-    pub(super) fn switch(&self, place: Place, is_off: bool) {
-        let mut off = self.off.lock().unwrap_or_else(PoisonError::into_inner);
-        if is_off {
-            off.insert(place);
-        } else {
-            off.remove(&place);
-        }
-    }
-
-    fn is_off(&self, place: Place) -> bool {
-        self.off.lock().unwrap_or_else(PoisonError::into_inner).contains(&place)
-    }
 }
-
-/// The time for which the operating system keeps datagrams to a machine that is off.
-const KEPT: Duration = Duration::from_secs(3);
-/// The number of datagrams to machines that are off for which a socket has room.
-const ROOM: usize = 100;
 
 #[derive(Clone, Debug)]
 pub struct Endpoint(Arc<Inner>);
@@ -214,7 +178,6 @@ struct Port {
     /// A number that no other port of the cluster has.
     number: u64,
     keyring: Arc<Keyring>,
-    authenticator: Authenticator,
     quic: Quic,
     quic_state: Mutex<QuicState>,
     /// The beginning of the run, as the connections see it.
@@ -226,17 +189,10 @@ struct Boxes {
     /// The places at which this party expects the members.
     book: BTreeMap<Party, Place>,
     sent: Vec<Sent>,
-    /// Datagrams that have arrived at a client's endpoint, but that the client has not received yet.
-    arrived: VecDeque<Arrival>,
-    /// True if the last of them that the client has received is an [`Arrival::Frame`].
-    has_received_frame: bool,
+    /// Frames that have arrived at a client's endpoint, but that the client has not received yet.
+    arrived: VecDeque<Datagram>,
     /// The tickets that a mutant never gives back.
     kept_tickets: Vec<Ticket>,
-    /// The datagrams to machines that are off: each with its destination, and with the time at which the operating
-    /// system drops it.
-    kept: VecDeque<(Duration, Place)>,
-    /// The total time for which sends have waited.
-    waited: Duration,
 }
 
 impl Endpoint {
@@ -260,11 +216,6 @@ impl Endpoint {
         let keyring = Arc::new(topology.keyring(holder, &name));
         let port = Port {
             number,
-            authenticator: Authenticator::new(
-                Arc::clone(&keyring),
-                number,
-                holder == Holder::Member,
-            ),
             quic: Quic::new(quic::Settings {
                 keyring: Arc::clone(&keyring),
                 role,
@@ -296,9 +247,12 @@ impl Endpoint {
     pub(super) fn read_keys(&self, steps: u8) {
         let Inner { topology, holder, port, .. } = &*self.0;
         let Port { number, keyring, .. } = &**port;
-        if topology.has_keys && keyring.certificates().is_none() {
+        if !topology.has_keys {
+            // All have the same key, as they have the open one in a real cluster.
+            keyring.set(Holder::Member.keys(KeyFile(0), &topology.quota));
+        } else if keyring.certificates().is_none() {
             let file = KeyFile((steps + (number % 2) as u8) / 2);
-            keyring.set(holder.keys(file, &topology.quota, topology.encrypted_from));
+            keyring.set(holder.keys(file, &topology.quota));
         }
     }
 
@@ -319,10 +273,6 @@ impl Endpoint {
         self.0.port.origin + time
     }
 
-    pub(super) fn on_connected(&self, peer: SocketAddr) {
-        self.0.port.authenticator.forget(peer);
-    }
-
     pub(super) fn invariants(&self) -> Invariants {
         self.0.port.quic.if_started(|connections| connections.invariants()).unwrap_or(Ok(()))
     }
@@ -337,8 +287,8 @@ impl Endpoint {
         messages_in(&self.boxes().sent)
     }
 
-    pub(super) fn bring(&self, arrival: Arrival) {
-        self.boxes().arrived.push_back(arrival);
+    pub(super) fn bring(&self, frame: Datagram) {
+        self.boxes().arrived.push_back(frame);
     }
 
     /// Drops the datagrams that the client has not received yet.
@@ -348,137 +298,84 @@ impl Endpoint {
 
     /// Lets a frame arrive that needs no key.
     pub fn bring_frame(&self, from: Place, frame: &[u8]) {
-        self.bring(Arrival::Frame(Datagram::new(address(from).into(), frame.to_vec())));
+        self.bring(Datagram::new(address(from).into(), frame.to_vec()));
     }
 
-    /// Returns a datagram without its tag, unless it is forged or replayed.
-    pub fn open(&self, datagram: Datagram) -> Option<Datagram> {
-        if self.0.topology.has_keys {
-            self.0.port.authenticator.open(datagram.from, &datagram.bytes).ok()
-        } else {
-            Some(datagram)
-        }
+    pub(super) fn own_key(&self) -> Option<Key> {
+        self.0.port.keyring.read().own
+    }
+
+    /// Does for a whole frame what a handshake does for a connection. Returns `None` if the sender's key is not valid here.
+    pub(super) fn admit_whole(&self, frame: Datagram, key: Option<Key>) -> Option<Datagram> {
+        let keys = self.0.port.keyring.read();
+        let key = key.filter(|key| keys.valid.contains(key))?;
+        Some(Datagram { access: key.access, quota: keys.quotas.get(&key.id).cloned(), ..frame })
     }
 
     pub fn has_news(&self) -> bool {
         !self.boxes().arrived.is_empty()
     }
 
-    /// Returns true if a datagram waits that is no fragment of a larger frame.
-    pub fn has_whole_frame(&self) -> bool {
-        let is_whole = |arrival: &Arrival| match arrival {
-            Arrival::Plain(datagram) => Kind::of(untagged(&datagram.bytes)) != Some(Kind::Fragment),
-            Arrival::Frame(_) => true,
-        };
-        self.boxes().arrived.iter().any(is_whole)
+    /// Sends a frame to whoever is at this place.
+    pub fn send_to(&self, to: Place, frame: &[u8]) {
+        let way = address(self.0.topology.socket_of(to)).into();
+        self.keep(Addressee::Role(Party::Client, Ways::from([way])), frame, None);
     }
 
-    /// Returns the total time for which sends have waited.
-    pub fn waited(&self) -> Duration {
-        self.boxes().waited
-    }
-
-    /// Fails if the socket that sends to this place has no room. Each place has a socket of its own.
-    fn make_room(&self, boxes: &mut Boxes, to: Place) -> io::Result<()> {
-        let Inner { clock, topology, .. } = &*self.0;
-        let now = clock.elapsed();
-        boxes.kept.retain(|(until, _)| *until > now);
-        let has_one_socket = topology.fault == Some(ShellFault::OneSocket);
-        let same = |kept: &&(Duration, Place)| has_one_socket || kept.1 == to;
-        if boxes.kept.iter().filter(same).count() >= ROOM {
-            let Some((until, _)) = boxes.kept.pop_front().filter(|_| has_one_socket) else {
-                return Err(io::ErrorKind::WouldBlock.into());
-            };
-            boxes.waited += until - now;
-            clock.set(until);
-        }
-        if topology.is_off(to) {
-            boxes.kept.push_back((clock.elapsed() + KEPT, to));
-        }
-        Ok(())
-    }
-
-    /// `asker` is the address of the addressee if the frame is an answer, which gets the key of its question.
-    pub fn send_to(&self, to: Place, asker: Option<SocketAddr>, frame: &[u8]) -> io::Result<()> {
-        self.send_with(to, asker, frame, None)
-    }
-
-    fn send_with(
-        &self,
-        to: Place,
-        asker: Option<SocketAddr>,
-        frame: &[u8],
-        ticket: Option<Ticket>,
-    ) -> io::Result<()> {
-        let to = self.0.topology.socket_of(to);
-        let addressee = match asker {
-            Some(_) => Addressee::Asker(address(to).into()),
-            None => Addressee::Member(address(to).into()),
-        };
-        if !self.0.port.quic.carries(addressee) {
-            return self.send_plain(to, asker, frame);
-        }
+    fn keep(&self, to: Addressee, frame: &[u8], ticket: Option<Ticket>) {
         let mut boxes = self.boxes();
         if self.0.topology.fault == Some(ShellFault::TicketKept) {
             boxes.kept_tickets.extend(ticket.clone());
         }
-        let by = Carriage::Quic(addressee, ticket);
-        boxes.sent.push(Sent { at: self.0.clock.elapsed(), to, bytes: frame.to_vec(), by });
-        Ok(())
-    }
-
-    fn send_plain(&self, to: Place, asker: Option<SocketAddr>, frame: &[u8]) -> io::Result<()> {
-        let Inner { clock, topology, port, .. } = &*self.0;
-        let authenticator = &port.authenticator;
-        let mut boxes = self.boxes();
-        self.make_room(&mut boxes, to)?;
-        let at = clock.elapsed();
-        let key = authenticator.key_for(asker, self.0.port.quic.is_started())?;
-        if frame.len() <= room(key, topology.datagram) {
-            boxes.sent.push(Sent::plain(at, to, authenticator.seal(key, frame).into_owned()));
-            return Ok(());
-        }
-        let parts = authenticator.seal_parts(key, frame, topology.datagram)?;
-        boxes
-            .sent
-            .extend(parts.chunks(topology.datagram).map(|it| Sent::plain(at, to, it.to_vec())));
-        Ok(())
+        let place = match &to {
+            Addressee::Role(_, ways) => place_of(ways[0]),
+            Addressee::Asker(address) => place_of(*address),
+        };
+        let by = Carriage::Network(to, ticket);
+        boxes.sent.push(Sent { at: self.0.clock.elapsed(), to: place, bytes: frame.to_vec(), by });
     }
 
     /// Returns a member's frame as a mutant sends it.
     fn with_faults<'f>(&self, frame: &'f [u8]) -> Cow<'f, [u8]> {
         let changed = match self.0.topology.fault {
-            Some(ShellFault::ConstantPatience) => Some(without_sync(frame)),
+            Some(ShellFault::ConstantPatience) => without_sync(frame),
             Some(ShellFault::VotesForUnseen) => with_votes_from_the_start(frame),
             _ => None,
         };
         changed.map_or(frame.into(), Cow::Owned)
     }
 
-    /// Sends a frame to the other role of the same member. It is a datagram on loopback, unless that could be refused.
-    pub(super) fn send_to_neighbour(&self, to: Place, frame: &[u8]) -> io::Result<()> {
-        let frame = self.with_faults(frame);
-        if self.0.topology.encrypted_from.is_none() && !self.0.port.quic.dials() {
-            return self.send_plain(to, None, &frame);
-        }
-        let at = self.0.clock.elapsed();
-        self.boxes().sent.push(Sent { at, to, bytes: frame.into_owned(), by: Carriage::Memory });
-        Ok(())
+    /// Sends a frame to the other role of the same member.
+    pub(super) fn send_to_neighbour(&self, to: Place, frame: &[u8]) {
+        let bytes = self.with_faults(frame).into_owned();
+        self.boxes().sent.push(Sent {
+            at: self.0.clock.elapsed(),
+            to,
+            bytes,
+            by: Carriage::Memory,
+        });
     }
 
     fn send_of_member(&self, to: Id, frame: &[u8], ticket: Option<Ticket>) -> io::Result<()> {
-        if self.0.topology.fault == Some(ShellFault::FailureUntold) && is_failure(frame) {
-            return Ok(());
+        if self.0.topology.fault != Some(ShellFault::FailureUntold) || !is_failure(frame) {
+            self.keep(self.addressee(to)?, &self.with_faults(frame), ticket);
         }
-        let asker = (Party::of(to) == Party::Client).then(|| SocketAddrV4::from(to).into());
-        let place = match asker {
-            Some(asker) => {
-                place_of(asker)
-                    + usize::from(self.0.topology.fault == Some(ShellFault::WrongClient))
-            }
-            None => self.place(Party::of(to))?,
-        };
-        self.send_with(place, asker, &self.with_faults(frame), ticket)
+        Ok(())
+    }
+
+    fn addressee(&self, to: Id) -> io::Result<Addressee> {
+        if Party::of(to) != Party::Client {
+            return self.role(Party::of(to));
+        }
+        let asker = SocketAddrV4::from(without_channel(to)).into();
+        Ok(Addressee::Asker(match self.0.topology.fault {
+            Some(ShellFault::WrongClient) => address(place_of(asker) + 1).into(),
+            _ => asker,
+        }))
+    }
+
+    fn role(&self, role: Party) -> io::Result<Addressee> {
+        Ok(Addressee::Role(role, Ways::from([address(self.place(role)?).into()])))
     }
 
     fn place(&self, of: Party) -> io::Result<Place> {
@@ -536,15 +433,18 @@ impl Transport for Endpoint {
         if self.0.topology.fault == Some(ShellFault::RepeatsUnderway) {
             return None;
         }
-        let at = match Party::of(to) {
-            Party::Client => SocketAddrV4::from(to),
-            member => address(self.place(member).ok()?),
-        };
-        self.0.port.quic.round_trip(self.0.port.quic.addressee(Party::of(to), at.into()))
+        if !self.0.topology.has_quic {
+            return Some(self.0.topology.round_trip);
+        }
+        Some(
+            self.quic().round_trip(&self.addressee(to).ok()?, self.instant(self.0.clock.elapsed())),
+        )
     }
 
-    fn set_versions(&self, in_use: u8, newest: u8) {
-        self.0.port.quic.set_versions(in_use, newest);
+    fn on_call(&self, role: Party, from: SocketAddr) {
+        if self.0.topology.fault != Some(ShellFault::CallsIgnored) {
+            self.quic().if_started(|connections| connections.on_call(role, from));
+        }
     }
 
     fn network(&self) -> udp::Network {
@@ -557,30 +457,19 @@ impl Transport for Endpoint {
 }
 
 impl Link for Endpoint {
-    fn place(&self, _: &Me, book: &[(Party, Address)]) {
+    fn place(&self, book: &[(Party, Address)]) {
         self.learn(book.iter().map(|(party, at)| (*party, at)));
     }
 
     fn send(&self, to: Party, frame: &[u8]) -> io::Result<()> {
-        self.send_to(self.place(to)?, None, frame)
-    }
-
-    fn admit(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
-        let is_frame = self.boxes().has_received_frame;
-        for (from, bytes) in received.datagrams(buffer) {
-            let datagram = Datagram::new(from, bytes.to_vec());
-            frames.extend(if is_frame { Some(datagram) } else { self.open(datagram) });
-        }
-    }
-
-    fn quic(&self) -> Option<&Quic> {
-        Some(&self.0.port.quic)
+        self.keep(self.role(to)?, frame, None);
+        Ok(())
     }
 
     fn handshake_wait(&self, member: Party) -> Option<Duration> {
-        let place = self.place(member).ok()?;
+        let role = self.role(member).ok()?;
         let now = self.instant(self.0.clock.elapsed());
-        self.0.port.quic.if_started(|it| it.handshake_wait(address(place).into(), now))?
+        self.quic().if_started(|connections| connections.handshake_wait(&role, now))?
     }
 
     /// An intruder ignores what its key allows.
@@ -591,18 +480,16 @@ impl Link for Endpoint {
 
     /// Returns without waiting, because only the simulator advances the time.
     fn receive(&self, buffer: &mut [u8], _: Instant) -> io::Result<Received> {
-        let mut boxes = self.boxes();
-        let Some(arrival) = boxes.arrived.pop_front() else { return Ok(Received::Nothing) };
-        boxes.has_received_frame = matches!(arrival, Arrival::Frame(_));
-        let (Arrival::Plain(Datagram { from, bytes, .. })
-        | Arrival::Frame(Datagram { from, bytes, .. })) = arrival;
+        let Some(Datagram { from, bytes, .. }) = self.boxes().arrived.pop_front() else {
+            return Ok(Received::Nothing);
+        };
         let room = buffer.get_mut(..bytes.len()).ok_or(io::ErrorKind::InvalidData)?;
         room.copy_from_slice(&bytes);
         Ok(Received::one(bytes.len(), from))
     }
 
-    fn address(&self, of: Party) -> Option<SocketAddr> {
-        self.place(of).ok().map(|place| address(place).into())
+    fn addresses(&self, of: Party) -> Ways {
+        self.place(of).map(|place| address(place).into()).into_iter().collect()
     }
 }
 
@@ -612,15 +499,9 @@ fn is_failure(frame: &[u8]) -> bool {
 }
 
 /// Copies the frame, but sets the latency of the sender's disk to 0.
-fn without_sync(frame: &[u8]) -> Vec<u8> {
-    let mut frame = frame.to_vec();
-    if let Some(sync) = frame.get_mut(41..43) {
-        sync.fill(0);
-    }
-    if let Some((checksum, rest)) = frame.split_first_chunk_mut::<4>() {
-        *checksum = crc32fast::hash(rest).to_le_bytes();
-    }
-    frame
+fn without_sync(frame: &[u8]) -> Option<Vec<u8>> {
+    let opened = open(frame).ok()?;
+    seal(opened.kind, Header { sync: 0, ..opened.header }, frame.to_vec())
 }
 
 /// Lets an acceptor's first reference in this frame begin at instance 0.
@@ -632,19 +513,7 @@ fn with_votes_from_the_start(frame: &[u8]) -> Option<Vec<u8>> {
 }
 
 pub fn messages_in<'a, M: Framed>(sent: impl IntoIterator<Item = &'a Sent>) -> Vec<M> {
-    let mut assembly = Assembly::default();
-    let mut messages = Vec::new();
-    for Sent { bytes, to, .. } in sent {
-        let bytes = untagged(bytes);
-        let Ok(opened) = open(bytes) else { continue };
-        let whole = match opened.kind {
-            Kind::Fragment => {
-                assembly.add(address(*to).into(), &opened, Instant::now()).ok().flatten()
-            }
-            _ => Some(bytes.to_vec()),
-        };
-        let opened = whole.as_deref().and_then(|whole| open(whole).ok());
-        messages.extend(opened.and_then(|opened| opened.messages().ok()).unwrap_or_default());
-    }
-    messages
+    let messages_of =
+        |sent: &Sent| open(&sent.bytes).and_then(|frame| frame.messages()).unwrap_or_default();
+    sent.into_iter().flat_map(messages_of).collect()
 }

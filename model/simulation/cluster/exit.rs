@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::machines::AILING;
-use crate::compat::HostError;
+use crate::host::error::HostError;
 use crate::host::stop::Stop;
 use crate::member::{MemberError, StartError};
 

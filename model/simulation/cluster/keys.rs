@@ -67,27 +67,14 @@ impl Holder {
     }
 
     /// Returns the keys that the holder has in this version of its file.
-    pub(super) fn keys(
-        self,
-        file: KeyFile,
-        quota: &Arc<Quota>,
-        encrypted_from: Option<u8>,
-    ) -> Keys {
+    pub(super) fn keys(self, file: KeyFile, quota: &Arc<Quota>) -> Keys {
         let known = match self {
             Holder::Member => &[self, Holder::Writer, Holder::Tenant, Holder::Reader][..],
             _ => &[self],
         };
-        let key_of = |holder: Holder, generation| {
-            let is_encrypted = encrypted_from.is_some_and(|first| first <= generation);
-            Some(Key { is_encrypted, ..holder.key(generation)? })
-        };
-        let mut keys = Keys {
-            own: key_of(self, file.sends_with()),
-            is_required: self != Holder::Nobody,
-            ..Keys::default()
-        };
+        let mut keys = Keys { own: self.key(file.sends_with()), ..Keys::default() };
         for generation in file.accepts() {
-            keys.valid.extend(known.iter().filter_map(|holder| key_of(*holder, generation)));
+            keys.valid.extend(known.iter().filter_map(|holder| holder.key(generation)));
             let tenant = Holder::Tenant.key(generation);
             keys.quotas.extend(tenant.map(|key| (key.id, Arc::clone(quota))));
         }

@@ -47,6 +47,8 @@ pub struct Member {
     pub has_damaged_snapshot: bool,
     /// The time of its last start.
     pub started_at: Time,
+    /// Counts the starts of its process, in a circle.
+    pub(super) starts: u16,
     /// All its files, among them those of a state machine on disk.
     pub(super) files: Disks,
     pub(super) is_paused: bool,
@@ -173,6 +175,7 @@ impl Member {
             is_tampered: false,
             has_damaged_snapshot: false,
             started_at: Time::ZERO,
+            starts: 0,
             files: disks.clone(),
             is_paused: false,
             kept_down: 0,
@@ -235,6 +238,7 @@ impl Member {
             role.clock.set(local);
         }
         self.started_at = now;
+        self.starts = self.starts.wrapping_add(1) % 1000;
         if launch.options.is_new {
             self.installation(&self.roles[0], launch)?.create_journals()?;
         } else if self.joins_with.is_some() {

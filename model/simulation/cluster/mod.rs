@@ -29,6 +29,7 @@ pub mod turn;
 mod upkeep;
 mod verbs;
 pub mod watched;
+mod whole;
 
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
@@ -43,7 +44,7 @@ use synod_paxos::{AnyStateMachine, leader};
 
 use self::agenda::{Agenda, Due};
 use self::disk::Disk;
-use self::endpoint::{Arrival, Carriage, Endpoint, Place, Sent, Topology, address};
+use self::endpoint::{Carriage, Endpoint, Place, Sent, Topology, address, place_of};
 use self::environment::{Disks, Time};
 use self::exit::Exit;
 use self::links::{CLIENTS, LOOPBACK_DELAY, Links};
@@ -60,9 +61,8 @@ use super::mutants::ShellFault;
 use crate::config::{BEGINS, ClusterConfig, ConfigError};
 use crate::env::folder::Folder;
 use crate::model::lab::chaos::plan::File;
-use crate::net::quic::{has_long_header, is_packet};
+use crate::net::quic::has_long_header;
 use crate::net::udp::shared::take_leaders_frames;
-use crate::wire::authenticator::untagged;
 use crate::wire::datagram::Datagram;
 
 /// The code that the cluster runs: the product or a mutant, and how much it tells about its steps.
@@ -99,7 +99,8 @@ pub struct Statistics {
     pub bytes_between_members: u64,
     /// Those of them that are [upkeep], if the cluster [counts](Cluster::counts_upkeep) it.
     pub bytes_of_upkeep: u64,
-    /// The bytes that were sent by clients whose key the members accept.
+    /// The bytes in the frames of clients whose key the members accept. Their packets would include the search for each
+    /// path's size, which does not depend on the load.
     pub bytes_from_clients: u64,
     /// The number of QUIC's packets that were sent.
     pub packets: u64,
@@ -224,6 +225,7 @@ impl Cluster {
             self.now = at;
             match due {
                 Due::Arrival(place, datagram) => self.deliver(place, datagram),
+                Due::WholeFrame(place, frame) => self.deliver_whole(place, *frame),
                 Due::LocalFrame(place, frame) => self.deliver_to_role(place, frame),
                 Due::QuicFrame(place, endpoint, sent) => self.send_by_quic(place, &endpoint, *sent),
                 Due::QuicTimer(place) => self.run_quic_timers(place),
@@ -323,29 +325,56 @@ impl Cluster {
             if self.counts_upkeep && self.is_between_members(from, sent.to) {
                 self.statistics.bytes_of_upkeep += upkeep::bytes_in(&sent) as u64;
             }
+            if !self.is_role(from) && self.accepts_client(from) {
+                self.statistics.bytes_from_clients += sent.bytes.len() as u64;
+            }
             match sent.by {
-                Carriage::Plain => self.transmit(from, sent.to, sent.bytes, at),
                 Carriage::Memory => {
                     let frame = Datagram::new(self.address_of(from), sent.bytes);
                     self.agenda.add(at + LOOPBACK_DELAY, Due::LocalFrame(sent.to, frame));
                 }
-                Carriage::Quic(..) => {
+                Carriage::Network(..) if self.settings.has_quic => {
                     self.agenda.add(at, Due::QuicFrame(from, endpoint.clone(), Box::new(sent)));
                 }
+                Carriage::Network(..) => self.send_whole(from, endpoint, sent, at),
             }
         }
     }
 
-    /// Puts a datagram on its link.
-    fn transmit(&mut self, from: Place, to: Place, mut bytes: Vec<u8>, sent_at: Time) {
-        let link = (self.machine_at(from), self.machine_at(to));
+    fn count_bytes(&mut self, from: Place, to: Place, bytes: usize) {
         if self.is_between_members(from, to) {
-            self.statistics.bytes_between_members += bytes.len() as u64;
-        } else if !self.is_role(from) && self.accepts_client(from) {
-            self.statistics.bytes_from_clients += bytes.len() as u64;
+            self.statistics.bytes_between_members += bytes as u64;
+        }
+    }
+
+    fn count_arrival(&mut self, place: Place, contents: u32) {
+        let Statistics { digest, datagrams, .. } = &mut self.statistics;
+        *digest = FxBuildHasher.hash_one((*digest, self.now, place as u64, contents));
+        *datagrams += 1;
+    }
+
+    /// Returns the address at which the role at `peer` reaches the one at `place`, and from which it hears it.
+    fn address_for(&self, peer: Place, place: Place) -> SocketAddr {
+        let mut address = self.address_of(place);
+        if self.is_between_members(place, peer)
+            && self.settings.displaced == Some(self.member_at(place))
+        {
+            address.set_port(address.port() + 1 + self.members[self.member_at(place)].starts);
+        }
+        address
+    }
+
+    /// Puts a packet on its link.
+    fn transmit(&mut self, from: Place, destination: SocketAddr, mut bytes: Vec<u8>) {
+        let to = place_of(destination);
+        let sent_at = self.now;
+        let link = (self.machine_at(from), self.machine_at(to));
+        self.count_bytes(from, to, bytes.len());
+        if destination != self.address_for(from, to) {
+            return;
         }
         let leaves_at = self.links.enqueue(link, bytes.len(), sent_at);
-        let is_handshake = is_packet(&bytes) && has_long_header(&bytes);
+        let is_handshake = has_long_header(&bytes);
         tracing::trace!(
             ?sent_at,
             from,
@@ -364,7 +393,7 @@ impl Cluster {
             if self.links.corrupt(&mut copy) && is_handshake {
                 continue;
             }
-            let datagram = Datagram::new(self.address_of(from), copy);
+            let datagram = Datagram::new(self.address_for(to, from), copy);
             self.agenda.add(leaves_at + delay, Due::Arrival(to, datagram));
         }
     }
@@ -381,32 +410,24 @@ impl Cluster {
         self.roles.get(place).map_or(CLIENTS, |(member, _)| *member)
     }
 
+    fn fits(&self, place: Place, datagram: &Datagram) -> bool {
+        self.narrow.get(&place).is_none_or(|max| datagram.bytes.len() <= *max)
+    }
+
     fn deliver(&mut self, place: Place, datagram: Datagram) {
-        if self.narrow.get(&place).is_some_and(|max| datagram.bytes.len() > *max) {
+        if !self.fits(place, &datagram) {
             return;
         }
-        let Statistics { digest, datagrams, .. } = &mut self.statistics;
-        let bytes = &datagram.bytes;
-        // A frame begins with its checksum, and a sealed one ends with its tag. No seed fixes the bytes of a packet.
-        *digest = if self.topology.has_keys && untagged(bytes).len() == bytes.len() {
-            FxBuildHasher.hash_one((*digest, self.now, place as u64, bytes.len() as u64))
-        } else {
-            let ends = (bytes.first_chunk::<4>(), bytes.last_chunk::<4>());
-            FxBuildHasher.hash_one((*digest, self.now, place as u64, ends))
-        };
-        *datagrams += 1;
-        let Some(datagram) = self.deliver_if_packet(place, datagram) else { return };
-        if !self.is_role(place) {
-            self.deliver_to_client(place, Arrival::Plain(datagram));
-        } else if let Some(running) = &self.role_at(place).running
-            && let Some(frame) = running.endpoint.open(datagram)
-        {
-            self.deliver_to_port(place, frame);
-        }
+        // No seed fixes the bytes of a packet.
+        self.count_arrival(place, datagram.bytes.len() as u32);
+        self.deliver_packet(place, datagram);
     }
 
     /// Gives a frame to the role at this place. If two roles share the port, the product decides who gets it.
     fn deliver_to_port(&mut self, place: Place, frame: Datagram) {
+        let mut frames = vec![frame];
+        self.role_at(place).local_link.divert_answers(&mut frames, 0);
+        let Some(frame) = frames.pop() else { return self.wake_clients_of(self.member_at(place)) };
         let roles = &self.members[self.member_at(place)].roles;
         let ([leader, acceptor], true) = (&roles[..], self.settings.has_one_port) else {
             return self.deliver_to_role(place, frame);
@@ -427,7 +448,7 @@ impl Cluster {
         if self.is_role(place) {
             self.deliver_to_port(place, frame);
         } else {
-            self.deliver_to_client(place, Arrival::Frame(frame));
+            self.deliver_to_client(place, frame);
         }
     }
 }

@@ -3,12 +3,12 @@
 //! A turn happens at once here, but its frames leave at the times that the role's clock has shown. Connections need a
 //! time that never goes back. So the cluster gives them each frame when it leaves, and each packet when it arrives.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use super::Cluster;
 use super::agenda::Due;
-use super::endpoint::{Carriage, Endpoint, Place, Sent, place_of};
+use super::endpoint::{Carriage, Endpoint, Place, Sent};
 use super::environment::Time;
 use crate::net::quic::{Connections, Event, Output};
 use crate::wire::datagram::Datagram;
@@ -26,33 +26,27 @@ pub(super) struct QuicState {
 }
 
 /// Collects the packets of one call.
-struct Packets<'a> {
-    endpoint: &'a Endpoint,
-    packets: Vec<(Place, Vec<u8>)>,
-}
+#[derive(Default)]
+struct Packets(Vec<(SocketAddr, Vec<u8>)>);
 
-impl Output for Packets<'_> {
-    fn transmit(&mut self, to: SocketAddr, packets: &[u8], each: usize) {
-        self.packets.extend(packets.chunks(each).map(|packet| (place_of(to), packet.to_vec())));
+impl Output for Packets {
+    fn transmit(&mut self, to: SocketAddr, _: Option<IpAddr>, packets: &[u8], each: usize) {
+        self.0.extend(packets.chunks(each).map(|packet| (to, packet.to_vec())));
     }
 
-    fn report(&mut self, peer: SocketAddr, event: Event) {
-        if event == Event::Connected {
-            self.endpoint.on_connected(peer);
-        }
-    }
+    fn report(&mut self, _: SocketAddr, _: Event) {}
 }
 
 impl Cluster {
     /// Returns the endpoint of the role that runs at this place, or of the client there.
-    fn endpoint_at(&self, place: Place) -> Option<Endpoint> {
+    pub(super) fn endpoint_at(&self, place: Place) -> Option<Endpoint> {
         match place.checked_sub(self.roles.len()) {
             None => Some(self.role_at(place).running.as_ref()?.endpoint.clone()),
             Some(client) => Some(self.clients.get(client)?.socket.endpoint.clone()),
         }
     }
 
-    fn is_paused_at(&self, place: Place) -> bool {
+    pub(super) fn is_paused_at(&self, place: Place) -> bool {
         self.is_role(place) && self.members[self.member_at(place)].is_paused
     }
 
@@ -63,7 +57,7 @@ impl Cluster {
         endpoint: &Endpoint,
         work: impl FnOnce(&mut Connections, Instant, &mut dyn Output),
     ) {
-        let mut output = Packets { endpoint, packets: Vec::new() };
+        let mut output = Packets::default();
         let now = endpoint.instant(self.now);
         let worked = endpoint.quic().with(
             || now,
@@ -74,9 +68,9 @@ impl Cluster {
         );
         // Like a real endpoint, one that cannot set up QUIC sends nothing. The run then fails for lack of progress.
         let Ok(deadline) = worked else { return };
-        for (to, packet) in output.packets {
+        for (to, packet) in output.0 {
             self.statistics.packets += 1;
-            self.transmit(place, to, packet, self.now);
+            self.transmit(place, to, packet);
         }
         if let Some(deadline) = deadline {
             // Time must pass, or a timer that is due again would stop the run.
@@ -91,10 +85,10 @@ impl Cluster {
 
     /// Gives a frame to the connections of its sender, whose process may have ended since its turn.
     pub(super) fn send_by_quic(&mut self, place: Place, endpoint: &Endpoint, sent: Sent) {
-        let Carriage::Quic(to, ticket) = sent.by else { return };
+        let Carriage::Network(to, ticket) = sent.by else { return };
         self.with_connections(place, endpoint, |connections, now, output| {
             // To the sender, a frame that is refused is lost.
-            let _ = connections.send(to, &sent.bytes, ticket, now, output);
+            let _ = connections.send(&to, &sent.bytes, ticket, now, output);
         });
     }
 
@@ -104,31 +98,24 @@ impl Cluster {
         }
     }
 
-    /// Handles a datagram if it is a packet for the connections at this place. Otherwise gives it back.
-    pub(super) fn deliver_if_packet(&mut self, place: Place, packet: Datagram) -> Option<Datagram> {
-        if !crate::net::quic::is_packet(&packet.bytes) {
-            return Some(packet);
-        }
-        let endpoint = self.endpoint_at(place)?;
-        if !endpoint.quic().takes(&packet.bytes) {
-            return Some(packet);
-        }
+    /// Gives a datagram to the connections at this place.
+    pub(super) fn deliver_packet(&mut self, place: Place, packet: Datagram) {
+        let Some(endpoint) = self.endpoint_at(place) else { return };
         if self.is_paused_at(place) {
             let unread = &mut endpoint.quic_state().unread;
             if unread.len() < SOCKET_BUFFER {
                 unread.push(packet);
             }
-            return None;
+            return;
         }
         let mut frames = Vec::new();
         self.with_connections(place, &endpoint, |connections, now, output| {
             let packets = [&packet.bytes[..]].into_iter();
-            connections.receive(packet.from, packets, &mut frames, now, output);
+            connections.receive((packet.from, None), packets, &mut frames, now, output);
         });
         for frame in frames {
             self.deliver_frame(place, frame);
         }
-        None
     }
 
     pub(super) fn run_quic_timers(&mut self, place: Place) {

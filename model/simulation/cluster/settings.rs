@@ -12,7 +12,6 @@ use crate::env::buggify::Buggify;
 use crate::member::run::QUEUE;
 use crate::membership::identity::ClusterId;
 use crate::model::lab::chaos::plan::{File, FileMember};
-use crate::net::quic::FIRST_VERSION;
 use crate::storage::journal::segment::SMALLEST_SEGMENT;
 
 /// A disk is slow if a sync takes longer than this.
@@ -35,9 +34,12 @@ pub struct Settings {
     pub network: Network,
     pub program: Program,
     pub has_keys: bool,
-    /// The first generation of keys that is encrypted. With 0, all traffic is; with 1, all after the first rotation.
-    pub encrypted_from: Option<u8>,
-    /// True if certificates take the place of keys, which must be encrypted from the start.
+    /// True if frames go by QUIC, as in a real cluster. Otherwise the links carry them [whole](super::whole).
+    pub has_quic: bool,
+    /// A member that the others cannot dial, and that calls them from another address after each start: it is behind a NAT,
+    /// or it has moved and their name server lags. Clients reach it. This needs QUIC.
+    pub displaced: Option<usize>,
+    /// True if certificates take the place of keys. This needs QUIC.
     pub has_certificates: bool,
     /// True if the leader and the acceptor of a member share one port.
     pub has_one_port: bool,
@@ -106,9 +108,9 @@ pub struct Network {
     pub delay: Duration,
     /// The maximum additional delay of a datagram.
     pub jitter: Duration,
-    /// The size of the largest datagram that the network carries, in bytes. The configuration names it.
+    /// The size of the largest datagram that the network carries, in bytes.
     pub mtu: usize,
-    /// `None` if machines can send any amount at once.
+    /// `None` if machines can send any amount at once, as they can without QUIC.
     pub uplink: Option<Uplink>,
 }
 
@@ -194,7 +196,8 @@ impl Settings {
             network: Network { delay, jitter: Duration::ZERO, mtu: 1232, uplink: None },
             program: Program::Store,
             has_keys: false,
-            encrypted_from: None,
+            has_quic: false,
+            displaced: None,
             has_certificates: false,
             has_one_port: false,
             is_patient: false,
@@ -228,10 +231,6 @@ impl Settings {
 
     pub fn has_spares(&self) -> bool {
         self.founders().len() < self.machines.len()
-    }
-
-    pub fn begins_with_quic(&self) -> bool {
-        self.has_keys && self.id.first_version() >= FIRST_VERSION
     }
 
     /// Returns the longest usual sync of any machine.

@@ -1,7 +1,7 @@
 //! The sockets of clients. The cluster carries their datagrams, and tells its owner when it is a client's turn.
 
 use super::agenda::Due;
-use super::endpoint::{Arrival, Endpoint, Place};
+use super::endpoint::{Endpoint, Place, Sent};
 use super::environment::{Disks, Time, VirtualClock, environment};
 use super::keys::Holder;
 use super::{Cluster, Event};
@@ -9,6 +9,8 @@ use crate::client::net::Net;
 use crate::config::ClusterConfig;
 use crate::env::Environment;
 use crate::model::simulation::mutants::ShellFault;
+use crate::net::local;
+use crate::wire::datagram::Datagram;
 
 /// A client's socket, with the clock of its machine.
 #[derive(Clone, Debug)]
@@ -30,6 +32,8 @@ impl Socket {
 pub(super) struct Slot {
     pub(super) socket: Socket,
     holder: Holder,
+    /// The leader whose process has this client.
+    own_leader: Option<Place>,
     wakes_at: Option<Time>,
 }
 
@@ -48,7 +52,12 @@ impl Cluster {
             environment(&clock, seed, &Disks::default()).under_test(self.settings.buggify);
         let place = self.roles.len() + self.clients.len();
         let socket = Socket { place, endpoint, clock, environment };
-        self.clients.push(Slot { socket: socket.clone(), holder, wakes_at: None });
+        self.clients.push(Slot {
+            socket: socket.clone(),
+            holder,
+            own_leader: None,
+            wakes_at: None,
+        });
         self.wake_client(place, self.now);
         socket
     }
@@ -67,10 +76,10 @@ impl Cluster {
         }
     }
 
-    pub(super) fn deliver_to_client(&mut self, place: Place, arrival: Arrival) {
+    pub(super) fn deliver_to_client(&mut self, place: Place, frame: Datagram) {
         // A mutant sends answers to places at which there is nobody.
         if let Some(slot) = self.clients.get(place - self.roles.len()) {
-            slot.socket.endpoint.bring(arrival);
+            slot.socket.endpoint.bring(frame);
             self.wake_client(place, self.now);
         }
     }
@@ -83,10 +92,46 @@ impl Cluster {
         }
     }
 
+    /// Lets a client use the socket of this leader while that runs. It must have a channel of the leader's local link.
+    pub fn embed_client(&mut self, client: Place, leader: Place) {
+        self.clients[client - self.roles.len()].own_leader = Some(leader);
+    }
+
+    /// Lets the clients in a member's process look for their answers.
+    pub(super) fn wake_clients_of(&mut self, member: usize) {
+        for index in 0..self.clients.len() {
+            if self.clients[index].own_leader.is_some_and(|leader| self.member_at(leader) == member)
+            {
+                self.wake_client(self.roles.len() + index, self.now);
+            }
+        }
+    }
+
+    /// Sends the frames of a client in the process of this leader.
+    fn carry_through(&mut self, leader: Place, all: Vec<Sent>) {
+        let Some(endpoint) = self.endpoint_at(leader) else { return };
+        let (to_own, to_others): (Vec<Sent>, Vec<Sent>) =
+            all.into_iter().partition(|sent| sent.to == self.topology.socket_of(leader));
+        for sent in to_own {
+            let role = self.role_at(leader);
+            // To the client, a frame that is refused is lost.
+            let _ =
+                role.local_link.send(local::CLIENTS, local::address_of([role.kind]), &sent.bytes);
+            self.wake(leader);
+        }
+        self.carry(leader, &endpoint, self.now, to_others);
+    }
+
     /// Sends what a client has sent in its turn. Its next turn is at `next`, or when a datagram arrives.
     pub fn end_client_turn(&mut self, place: Place, next: Option<Time>) {
-        let endpoint = self.clients[place - self.roles.len()].socket.endpoint.clone();
-        self.carry(place, &endpoint, self.now, endpoint.take_sent());
+        let Slot { socket, own_leader, .. } = &self.clients[place - self.roles.len()];
+        let endpoint = socket.endpoint.clone();
+        match own_leader
+            .filter(|leader| self.role_at(*leader).running.is_some() && !self.is_paused_at(*leader))
+        {
+            Some(leader) => self.carry_through(leader, endpoint.take_sent()),
+            None => self.carry(place, &endpoint, self.now, endpoint.take_sent()),
+        }
         if let Some(next) = next {
             // Time must pass, or a client that is due again would stop the run.
             self.wake_client(place, next.max(self.now + Time::from_nanos(1)));

@@ -19,7 +19,6 @@ use crate::host::keep_alive::MAX_BUSY;
 use crate::host::stop::Stop;
 use crate::model::simulation::mutants::ShellFault;
 use crate::net::pump::Turn as _;
-use crate::wire::authenticator::untagged;
 use crate::wire::datagram::Datagram;
 use crate::wire::{Kind, open};
 
@@ -203,7 +202,7 @@ impl Cluster {
     pub fn is_sending(&self, kind: Kind, to_client: bool) -> bool {
         self.sending().iter().any(|Sent { to, bytes, .. }| {
             (*to >= self.roles.len()) == to_client
-                && open(untagged(bytes)).is_ok_and(|frame| frame.kind == kind)
+                && open(bytes).is_ok_and(|frame| frame.kind == kind)
         })
     }
 
@@ -266,7 +265,7 @@ fn send_local(running: &mut Running, neighbour: Place) -> bool {
     let mut frames = Vec::new();
     running.host.take_local(&mut frames);
     for frame in &frames {
-        let _ = running.endpoint.send_to_neighbour(neighbour, &frame.bytes);
+        running.endpoint.send_to_neighbour(neighbour, &frame.bytes);
     }
     !frames.is_empty()
 }

@@ -7,7 +7,7 @@ use synod_paxos::{Block, Decree, Message};
 
 use super::endpoint::{Sent, messages_in};
 
-/// Returns how many bytes of a frame are upkeep. Its header and its tag count only if it has nothing else.
+/// Returns how many bytes of a frame are upkeep. Its header counts only if it has nothing else.
 pub(super) fn bytes_in(sent: &Sent) -> usize {
     let messages: Vec<Message> = messages_in([sent]);
     if !messages.is_empty() && messages.iter().all(is_upkeep) {
@@ -66,7 +66,12 @@ mod tests {
         for message in messages {
             frame.push(message).unwrap();
         }
-        Sent::plain(Duration::ZERO, 0, frame.finish().unwrap())
+        Sent {
+            at: Duration::ZERO,
+            to: 0,
+            bytes: frame.finish().unwrap(),
+            by: super::super::endpoint::Carriage::Memory,
+        }
     }
 
     fn accept(commands: &[&Command]) -> Message {

@@ -180,16 +180,8 @@ impl Cluster {
     pub fn power_off(&mut self, member: usize, survival: f64) {
         self.kill(member);
         for role in &self.members[member].roles {
-            self.topology.switch(role.place, true);
             role.disk.lose_power(|| self.random.f64() < survival);
         }
-    }
-
-    pub fn power_on(&mut self, member: usize) {
-        for role in &self.members[member].roles {
-            self.topology.switch(role.place, false);
-        }
-        self.start(member);
     }
 
     /// Cuts the power of a member for an instant. Its machine stays off if another fault has switched it off.

@@ -229,7 +229,7 @@ impl Faults {
             }
             Fault::Power(members) => {
                 for member in members {
-                    cluster.power_on(member);
+                    cluster.start(member);
                 }
             }
             Fault::KillInStart(member, _) => {

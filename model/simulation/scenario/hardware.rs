@@ -131,7 +131,7 @@ pub fn draw_network(random: &mut Rng) -> Network {
         _ => micros(random, 20, 500),
     };
     let jitter = up_to(random, 2 * delay) + Duration::from_micros(20);
-    let mtu = one_of(random, &[512, 1232, 1232, 1452, 8192, 65_507]);
+    let mtu = one_of(random, &[1200, 1232, 1232, 1452, 8192, 65_507]);
     Network { delay, jitter, mtu, uplink: None }
 }
 

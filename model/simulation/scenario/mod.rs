@@ -4,7 +4,6 @@
 //! may have every feature.
 
 mod coincidence;
-mod encryption;
 mod features;
 mod flaky_disks;
 pub mod hardware;
@@ -12,6 +11,7 @@ pub mod shrinking;
 pub mod steering;
 mod surge;
 pub mod timeline;
+mod transport;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -102,8 +102,7 @@ impl Scenario {
             planned.fault.is_mistake() || matches!(planned.fault, Fault::DamageSnapshot(_))
         };
         cluster.records &= cluster.past == 0 && !faults.iter().any(changes_files);
-        encryption::draw(random, &mut cluster, &faults);
-        encryption::draw_certificates(random, &mut cluster, &load);
+        transport::draw(random, &mut cluster, &load, &faults);
         // synod-etcd's members have both.
         cluster.has_one_port = one_in(random, if cluster.has_certificates { 2 } else { 6 });
         load.forger_garbles = load.has_forger && one_in(random, 3);
@@ -171,8 +170,8 @@ impl Scenario {
             ("round trips over 10 ms", cluster.network.delay > Duration::from_millis(5)),
             ("the timing of real machines", cluster.timing == Timing::Tolerant),
             ("keys", cluster.has_keys),
-            ("encrypted keys", cluster.encrypted_from.is_some()),
-            ("QUIC from the start, by the version", cluster.begins_with_quic()),
+            ("QUIC", cluster.has_quic),
+            ("a member that cannot be dialled, at new addresses", cluster.displaced.is_some()),
             ("certificates in place of keys", cluster.has_certificates),
             ("one port for both roles", cluster.has_one_port),
             ("links with a rate", cluster.network.uplink.is_some()),

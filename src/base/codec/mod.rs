@@ -18,6 +18,7 @@
 //! trusted.**
 
 pub mod checksum;
+pub mod extensible;
 pub mod fields;
 mod untrusted;
 
@@ -27,6 +28,7 @@ use bincode::config::standard;
 use bincode::enc::write::Writer;
 use bincode::error::EncodeError as Refusal;
 use bincode::serde::{encode_into_writer, seed_decode_from_slice};
+use serde::de::DeserializeSeed;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -129,7 +131,15 @@ pub fn decode<'de, T: Deserialize<'de>>(bytes: &'de [u8], most: usize) -> Result
 /// there is an error.
 #[inline]
 pub fn take<'de, T: Deserialize<'de>>(bytes: &mut &'de [u8]) -> Result<T, DecodeError> {
-    let decoded = seed_decode_from_slice(Untrusted(PhantomData::<T>), bytes, standard());
+    take_seed(PhantomData, bytes)
+}
+
+#[inline]
+fn take_seed<'de, T: DeserializeSeed<'de>>(
+    seed: T,
+    bytes: &mut &'de [u8],
+) -> Result<T::Value, DecodeError> {
+    let decoded = seed_decode_from_slice(Untrusted(seed), bytes, standard());
     let (value, used) = decoded.map_err(|error| match error {
         bincode::error::DecodeError::UnexpectedEnd { .. } => DecodeError::End(bytes.len()),
         error => DecodeError::Value(error.to_string()),

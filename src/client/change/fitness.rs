@@ -17,13 +17,13 @@ fn findings(answer: &GossipMessage) -> Option<&Findings> {
     }
 }
 
-/// The roles of other members that answer, with their findings. Roles of 0.1.2 have none.
+/// The roles of other members that answer, with their findings.
 fn others<'c>(
     census: &'c Census,
     new: &'c MemberRole,
-) -> impl Iterator<Item = (&'c MemberRole, Option<&'c Findings>)> {
+) -> impl Iterator<Item = (&'c MemberRole, &'c Findings)> {
     let others = census.membership.active().filter(|role| role.member != new.member);
-    others.filter_map(|role| Some((role, findings(census.of(role)?))))
+    others.filter_map(|role| Some((role, findings(census.of(role)?)?)))
 }
 
 /// Names a role whose probes do not arrive at this one.
@@ -31,8 +31,7 @@ pub(super) fn unreached(census: &Census, new: &MemberRole) -> Option<String> {
     let own = findings(census.of(new)?)?;
     let is_recent = matches!(census.trial, Some(Trial::Ask { number, .. }) if number == own.number);
     let has_arrived = |from: &MemberRole| is_recent && own.reached_by.contains(&from.name());
-    let (other, _) =
-        others(census, new).find(|(other, findings)| findings.is_some() && !has_arrived(other))?;
+    let (other, _) = others(census, new).find(|(other, _)| !has_arrived(other))?;
     Some(format!(
         "{} does not reach {} at {}. See whether that address means the same on the machine of {}, and whether the \
          port is open to it",
@@ -49,12 +48,6 @@ pub(super) fn is_cut_off(census: &Census, member: &str) -> bool {
     let is_silent = |role: &MemberRole| silent.iter().any(|it| Party::Acceptor(*it) == role.party);
     let mut own = census.membership.acceptors().filter(|role| role.member == member);
     own.any(|role| is_silent(role) && census.of(role).is_some())
-}
-
-/// Names a member that is too old to take part in the trial of this role.
-pub(super) fn untried<'c>(census: &'c Census, new: &'c MemberRole) -> Option<&'c str> {
-    let mut all = others(census, new).chain([(new, census.of(new).and_then(findings))]);
-    all.find(|(_, findings)| findings.is_none()).map(|(role, _)| &*role.member)
 }
 
 /// Says what a new leader lacks to hold the state.

@@ -42,11 +42,6 @@ impl Changing {
         if primary.role == successor.name() {
             return Ok(Next::Return);
         }
-        if primary.end.is_none() || census.of(successor).is_some_and(|it| it.end.is_none()) {
-            return Err(Refused(format!(
-                "the primary or {name} runs synod 0.1.2, which cannot do that"
-            )));
-        }
         if census.of(successor).is_none() {
             return Err(Refused(format!("{name} does not answer. Start it first")));
         }

@@ -10,9 +10,6 @@
 //!    which concerns no state machine. Only a primary answers, and only after all that it has proposed before. So the
 //!    answer is the evidence for rule 2. A client with just a few small requests sends these instead, which costs no
 //!    more and saves a round trip.
-//!
-//! Members of 0.1.3 drop probes. So each probe has a **companion**: a question about the status that only they answer.
-//! After such an answer, the client repeats its requests without evidence until one is done.
 
 use std::collections::BTreeMap;
 use std::collections::hash_map::Entry;
@@ -142,10 +139,6 @@ pub(super) struct Flow {
     /// The leader that has last acted as primary, and when.
     primary: Option<(LeaderId, Instant)>,
     probed_at: Option<Instant>,
-    /// True if a leader that knows no probes has been heard since the last reply.
-    has_older_leader: bool,
-    /// How often a request that was under way has been queued again.
-    pub(super) repetitions: u64,
 }
 
 /// Sending.
@@ -207,7 +200,6 @@ impl Flow {
                 lane.window.on_loss(copy.delivered);
             }
         }
-        self.repetitions += u64::from(flight.copy.is_some());
         flight.leader = leader;
         lane.requeue(flight);
     }
@@ -276,7 +268,6 @@ impl Flow {
     pub(super) fn on_reply(&mut self, from: LeaderId, id: RequestId, now: Instant) {
         let Some(mut flight) = self.flights.remove(&id) else { return };
         let lane = self.lanes.get_mut(id.is_read());
-        self.has_older_leader = false;
         self.bytes -= flight.bytes();
         lane.window.on_answer(flight.bytes(), now);
         lane.remove(&mut flight);
@@ -328,12 +319,7 @@ impl Flow {
 impl Flow {
     /// Returns true if the unanswered requests are too large to be repeated without evidence.
     pub(super) fn needs_probes(&self) -> bool {
-        self.bytes > MAX_BLIND_BYTES && !self.has_older_leader
-    }
-
-    /// Notes that a leader has answered the companion of a probe.
-    pub(super) fn on_older_leader(&mut self) {
-        self.has_older_leader = true;
+        self.bytes > MAX_BLIND_BYTES
     }
 
     /// Returns a probe in the name of the client with this number, unless one was sent within `interval`.

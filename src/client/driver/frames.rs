@@ -10,10 +10,8 @@ use synod_paxos::{LeaderId, Message};
 
 use super::SessionKey;
 use crate::client::net::{Net, SendResult};
-use crate::env::buggify::Site;
 use crate::membership::party::Party;
-use crate::status::StatusRequest;
-use crate::wire::{Frame, Header, Width, WireError, encode_one};
+use crate::wire::{BUNDLE, Frame, Header, WireError, encode_one};
 
 /// A full socket is tried again after this time, which doubles while it stays full. An answer ends the wait early.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
@@ -74,7 +72,7 @@ impl Outgoing {
         Outgoing {
             to,
             header,
-            frame: Frame::new(header, 0),
+            frame: Frame::new(header, BUNDLE),
             deadline: None,
             first_deadline: None,
             from: Vec::new(),
@@ -86,14 +84,11 @@ impl Outgoing {
     }
 
     /// Tells the leader in the frame's header how long the client will wait.
-    fn set_deadline(&mut self, deadline: Option<Instant>, net: &Net, now: Instant) {
+    fn set_deadline(&mut self, deadline: Option<Instant>, now: Instant) {
         self.deadline = deadline;
-        let is_like_older_client = net.environment().buggify().has(Site::EarlyAbandonment);
         self.frame.set_header(match deadline {
-            Some(deadline) if !is_like_older_client => {
-                self.header.with_timeout(deadline.saturating_duration_since(now))
-            }
-            _ => self.header,
+            Some(deadline) => self.header.with_timeout(deadline.saturating_duration_since(now)),
+            None => self.header,
         });
     }
 
@@ -108,7 +103,7 @@ impl Outgoing {
     fn finish(&mut self, net: &Net, now: Instant) {
         self.first_deadline = None;
         if let Some(frame) = self.frame.finish() {
-            self.set_deadline(None, net, now);
+            self.set_deadline(None, now);
             self.send(frame, net, now);
         }
     }
@@ -162,7 +157,6 @@ impl Frames {
         &mut self,
         net: &Net,
         Envelope { from, to, message, deadline }: Envelope<'_>,
-        width: Width,
         now: Instant,
     ) -> Result<(), WireError> {
         let is_exact = self.are_deadlines_exact(now);
@@ -174,19 +168,18 @@ impl Frames {
             outgoing.first_deadline = outgoing.first_deadline.or(deadline);
         }
         outgoing.from.push(from);
-        outgoing.frame.set_bundle(net.bundle(width));
         if deadline > outgoing.deadline {
-            outgoing.set_deadline(deadline, net, now);
+            outgoing.set_deadline(deadline, now);
         }
         if let Some(full) = outgoing.frame.push(message)? {
             // The message is the first of the next frame.
-            outgoing.set_deadline(deadline, net, now);
+            outgoing.set_deadline(deadline, now);
             outgoing.send(full, net, now);
         }
         Ok(())
     }
 
-    /// Sends a probe and its companion. No session is told if they cannot be sent, because the others may arrive.
+    /// Sends a probe. No session is told if they cannot be sent, because the others may arrive.
     pub(super) fn send_probe(
         &mut self,
         net: &Net,
@@ -195,11 +188,9 @@ impl Frames {
         now: Instant,
     ) -> Result<(), WireError> {
         let outgoing = self.outgoing.entry(to).or_insert_with(|| Outgoing::new(net, to));
-        // The probe gets a frame of its own, behind the open one, so that a wide frame cannot take it down.
+        // The probe gets a frame of its own, so that it does not wait for the lost packets of a large one.
         outgoing.finish(net, now);
         outgoing.send(encode_one(outgoing.header, probe)?, net, now);
-        let companion = encode_one(outgoing.header, &StatusRequest::OF_PROBE)?;
-        outgoing.send(companion, net, now);
         Ok(())
     }
 
@@ -254,7 +245,7 @@ impl Frames {
     pub(super) fn renew_headers(&mut self, net: &Net, now: Instant) {
         for outgoing in self.outgoing.values_mut() {
             outgoing.header = net.header(outgoing.to);
-            outgoing.set_deadline(outgoing.deadline, net, now);
+            outgoing.set_deadline(outgoing.deadline, now);
         }
     }
 }

@@ -40,8 +40,7 @@ impl Driver {
             backlog.invariants()?;
         }
         self.flow.invariants()?;
-        self.retry_timeout.invariants()?;
-        self.inbox.invariants()
+        self.retry_timeout.invariants()
     }
 }
 

@@ -28,7 +28,7 @@ impl Survey<'_> {
         listed.collect()
     }
 
-    /// False for what the survey finds by itself, as it must for members of earlier versions.
+    /// False for what the survey finds by itself.
     fn is_news(&self, finding: &RoleFinding) -> bool {
         match &*finding.about {
             topic::STORE | topic::WAITS => false,

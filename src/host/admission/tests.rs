@@ -8,10 +8,10 @@ use proptest::prelude::*;
 use synod_paxos::{AcceptorId, LeaderId};
 
 use super::*;
-use crate::compat::HostError;
 use crate::env::folder::Directory;
 use crate::env::{Random, SystemRandom};
 use crate::fixtures::common::Temporary;
+use crate::host::error::HostError;
 use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
 use crate::storage::journal::identity::Label;
 use crate::wire::{Header, encode_one, open};

@@ -18,7 +18,6 @@ use synod_paxos::limits::ANSWERS_UNDER_WAY;
 use synod_paxos::spans::span;
 use synod_paxos::{Instance, Invariants, LeaderId, Message, holds};
 
-use crate::host::underway::Underway;
 use crate::host::view::View;
 use crate::membership::party::Party;
 use crate::read_ahead::ReadAhead;
@@ -69,12 +68,11 @@ impl Answers {
     /// Looks through outgoing messages for pages that say that more is left, and records where the next answer to each
     /// such peer begins.
     #[inline]
-    pub fn on_sending(&mut self, messages: &[(Id, Message)], underway: &Underway) {
+    pub fn on_sending(&mut self, messages: &[(Id, Message)]) {
         for (peer, message) in messages {
             if let &Message::Chosen { first, ref decrees, until } = message.parts().1
                 && let end = span(first, decrees).end
                 && end < until
-                && underway.is_by_quic(*peer)
                 && let Party::Leader(peer) = Party::of(*peer)
             {
                 let series = self.series.entry(peer).or_insert_with(|| Series {

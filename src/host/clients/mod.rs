@@ -105,7 +105,7 @@ pub struct Clients {
 pub struct Sender<'a> {
     pub id: Id,
     pub quota: Option<&'a Arc<Quota>>,
-    /// How long the client will wait for the answers; `None` for an older client, which does not understand receipts.
+    /// How long the client will wait for the answers; `None` if it does not say, and so gets no receipts.
     pub timeout: Option<Duration>,
 }
 

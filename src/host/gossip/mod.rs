@@ -21,9 +21,9 @@
 //! In each round, a role sends a gossip message to every peer that is not known to have its membership version. Rounds
 //! are frequent after a change, and slow down to one per second.
 //!
-//! Each round also goes to one further peer, round-robin, even if that peer seems up to date. This is how a member
-//! finds out that it was removed while it was away: nobody knows its address any more, but its own messages are still
-//! answered.
+//! Each round also goes to some further peers, round-robin, even if they seem up to date. This is how a member finds out
+//! that it was removed while it was away: nobody knows its address any more, but its own messages are still answered. It
+//! also keeps the connections open that only this role can dial.
 //!
 //! # Upgrades of the protocol
 //!
@@ -34,7 +34,6 @@ mod trials;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use synod_paxos::{
@@ -43,7 +42,7 @@ use synod_paxos::{
 };
 
 use self::trials::Trials;
-use super::outbox::{Input, Outbox, Parcel};
+use super::outbox::{Input, Origin, Outbox, Parcel};
 use super::stop::Stop;
 use super::view::View;
 use crate::advice::{Remedy, advice};
@@ -61,6 +60,9 @@ use crate::wire::trial::{Findings, Room, Trial};
 const MIN_INTERVAL: Duration = Duration::from_millis(25);
 /// The longest interval between rounds of gossip.
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The number of peers that get gossip in a round although they seem up to date.
+const PEERS_PER_ROUND: usize = 8;
 
 /// A role that is not in the membership yet logs a hint for the operator once in this many rounds of gossip.
 const ROUNDS_PER_HINT: usize = 10;
@@ -271,21 +273,6 @@ fn log_new_epoch(membership: &Membership, view: View<'_>) {
         membership.members().join(", "),
         membership.version
     );
-    // Log each promotion of a learner, because it may be an accident. Synod 0.1.2 does not know learners, so a change
-    // of membership that is made with that version promotes them silently.
-    for name in promoted_learners(view.membership(), membership) {
-        tracing::info!(
-            event = "epoch",
-            role,
-            "{role}: {name} is no longer a learner, and may become primary"
-        );
-    }
-}
-
-/// Returns the names of the members that are learners in `before`, and may become primary in `after`.
-fn promoted_learners<'m>(before: &'m Membership, after: &Membership) -> Vec<&'m str> {
-    let is_electable = |name: &&str| after.electable().any(|role| role.member == *name);
-    before.learners().filter(is_electable).collect()
 }
 
 // Sending gossip.
@@ -342,16 +329,19 @@ impl Gossip {
         }
     }
 
-    /// Sends a gossip message to each peer that may lack the latest membership, to one more peer (round-robin), and to
+    /// Sends a gossip message to each peer that may lack the latest membership, to some more peers (round-robin), and to
     /// the extra addresses in `seeds`. A primary that could upgrade the protocol asks all peers which versions they
     /// support.
     fn send_round(&self, view: View<'_>, out: &mut Outbox) {
         let peers = self.peers(view);
-        let round_robin = peers.get(self.rounds % peers.len().max(1)).copied();
+        let first = self.rounds * PEERS_PER_ROUND % peers.len().max(1);
+        let in_turn: Vec<Party> =
+            peers.iter().copied().cycle().skip(first).take(PEERS_PER_ROUND).collect();
         let asks_all = may_upgrade(view);
-        let due = peers.iter().copied().filter(|peer| {
-            asks_all || Some(*peer) == round_robin || self.may_be_behind(*peer, view)
-        });
+        let due = peers
+            .iter()
+            .copied()
+            .filter(|peer| asks_all || in_turn.contains(peer) || self.may_be_behind(*peer, view));
         for to in due.chain(self.seeds.iter().copied()).filter_map(Party::id) {
             out.send(to, Parcel::Gossip(GossipMessage { asks: true, ..self.own_message(view) }));
         }
@@ -398,7 +388,7 @@ impl Gossip {
     }
 
     /// Sends the current membership to a client whose own copy is out of date.
-    pub(super) fn update_client(&self, client: SocketAddr, view: View<'_>, out: &mut Outbox) {
+    pub(super) fn update_client(&self, client: Origin, view: View<'_>, out: &mut Outbox) {
         let epoch = Some(view.membership().epoch.clone());
         out.answer(client, Parcel::Gossip(GossipMessage { epoch, ..self.own_message(view) }));
     }
@@ -430,7 +420,7 @@ impl Gossip {
     /// the preflight check that precedes a change of membership.
     pub(super) fn hear(
         &mut self,
-        address: SocketAddr,
+        origin: Origin,
         from: Party,
         message: &GossipMessage,
         silent: impl FnOnce() -> Vec<(AcceptorId, u64)>,
@@ -473,7 +463,7 @@ impl Gossip {
         if message.asks || must_reconcile {
             let answer = self.answer_to(from, message, findings, view);
             // Answer to the datagram's source address, because the sender may not be in this role's membership.
-            out.answer(address, Parcel::Gossip(answer));
+            out.answer(origin, Parcel::Gossip(answer));
         }
         self.upgrade_protocol(view, out);
     }
@@ -520,7 +510,7 @@ impl Gossip {
     }
 
     /// Proposes the change of membership that an operator's command requests in `message`, if any. Refuses a change
-    /// that would alter the protocol version, or would promote learners by accident.
+    /// that would alter the protocol version.
     fn submit_requested_change(
         &mut self,
         message: &GossipMessage,
@@ -543,21 +533,7 @@ impl Gossip {
             }
             return;
         }
-        // Synod 0.1.2 does not know learners, so its changes would turn them all into full members. Only that version
-        // sends a change without a preflight check (`trial`).
-        let knows_learners = message.trial.is_some();
-        let promoted = promoted_learners(membership, &next);
-        if knows_learners || promoted.is_empty() {
-            submit_close(&message.close, view, out);
-        } else if self.refusal_warnings.allows(view.now) {
-            tracing::warn!(
-                event = "epoch",
-                role,
-                "{role}: refuses a change of members from synod 0.1.2, which knows no learners and would promote {}. \
-                 Make the change with a newer program",
-                promoted.join(", ")
-            );
-        }
+        submit_close(&message.close, view, out);
     }
 
     /// Does this role's part of the preflight check `number`, which an operator's command runs before it changes the
@@ -575,7 +551,7 @@ impl Gossip {
         let register = || observer.on_trial(view.membership(), addresses);
         let targets = self.trials.on_ask(addresses, view.now, register);
         for to in targets.into_iter().filter_map(Party::id) {
-            out.send(to, Parcel::Probe(probe.clone()));
+            out.send(to, Parcel::Gossip(probe.clone()));
         }
         Some(Trial::Found(Findings {
             number,

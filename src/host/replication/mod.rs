@@ -166,6 +166,9 @@ impl Replication {
         if let Some(leader) = view.leader() {
             self.shared.lock().on_kept(leader.snapshots().kept_until());
         }
+        if let Some(at) = out.digest_at.take() {
+            self.references.digest_at = at;
+        }
         let own_id = view.me.id();
         let mut catch_ups = BTreeSet::new();
         let mut is_urgent = std::mem::take(&mut out.is_urgent) || !view.is_primary();
@@ -180,9 +183,7 @@ impl Replication {
                 Message::Heartbeat { .. } | Message::Handover { .. } => is_urgent = true,
                 // Drop this answer to a follower's request, because a delayed announcement covers its first entry.
                 // That announcement only waits for the vote of the acceptor in the follower's member.
-                Message::Chosen { first, .. }
-                    if underway.is_by_quic(*to) && self.references.is_waiting(*to, *first) =>
-                {
+                Message::Chosen { first, .. } if self.references.is_waiting(*to, *first) => {
                     return false;
                 }
                 _ => {}

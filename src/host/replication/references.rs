@@ -129,6 +129,8 @@ pub struct References {
     /// proposal. A proposal (`Accept`) that begins below this point is a resend.
     proposed: (Ballot, Instance),
     followers: Vec<Follower>,
+    /// No notification spans this position, because followers must stop there to compute a digest.
+    pub(super) digest_at: Instance,
     buggify: Buggify,
 }
 
@@ -326,21 +328,24 @@ impl References {
             if !sends_all && follower.waiting.weight() < self.buggify.limit(ANNOUNCE_AT_BYTES) {
                 continue;
             }
-            let mut voted = Vec::new();
-            let mut not_voted = Vec::new();
+            let mut parts: [(Vec<Batch>, Vec<Batch>); 2] = Default::default();
             while let Some(batch) = follower.pop_due(self.epoch, sends_all, &is_coming) {
+                let [before, after] = &mut parts;
+                let (voted, not_voted) = if batch.first < self.digest_at { before } else { after };
                 if has_voted(&follower.votes, &Reference::of(self.epoch, &batch)) {
                     voted.push(batch);
                 } else {
                     not_voted.push(batch);
                 }
             }
-            for batch in join(voted, self.buggify) {
-                let reference = Reference::of(self.epoch, &batch);
-                due.push((follower.id, chosen(batch).in_epoch(self.epoch), Some(reference)));
-            }
-            for batch in join(not_voted, self.buggify) {
-                due.push((follower.id, chosen(batch).in_epoch(self.epoch), None));
+            for (voted, not_voted) in parts {
+                for batch in join(voted, self.buggify) {
+                    let reference = Reference::of(self.epoch, &batch);
+                    due.push((follower.id, chosen(batch).in_epoch(self.epoch), Some(reference)));
+                }
+                for batch in join(not_voted, self.buggify) {
+                    due.push((follower.id, chosen(batch).in_epoch(self.epoch), None));
+                }
             }
         }
         due

@@ -27,7 +27,6 @@ use super::disk_latency::DiskLatency;
 use super::outbox::{Input, Tally};
 use super::silence::{Change, Silence};
 use super::view::View;
-use crate::env::counters::Counters;
 use crate::env::rate_limit::RateLimit;
 use crate::membership::MemberRole;
 use crate::membership::party::Party;
@@ -66,7 +65,7 @@ impl Telemetry {
             meter: Meter::default(),
             drops: Drops::new(network, view.now),
             disk_watch: DiskWatch::new(election),
-            progress: Progress::new(election, network.datagram, view.now),
+            progress: Progress::new(election, view.now),
             state_size: StateSize::default(),
             findings: Vec::new(),
             finding_log: FindingLog::default(),
@@ -166,14 +165,9 @@ impl Telemetry {
         self.finding_log.update(&view.me.name(), &all, view.now);
     }
 
-    /// Warns if the operating system drops datagrams, or if large messages arrive with fragments missing.
-    pub(super) fn check_drops(
-        &mut self,
-        network: impl FnOnce() -> Network,
-        counters: &Counters,
-        view: View<'_>,
-    ) {
-        for words in self.drops.look(network, counters.incomplete.get(), view.now) {
+    /// Warns if the operating system drops datagrams.
+    pub(super) fn check_drops(&mut self, network: impl FnOnce() -> Network, view: View<'_>) {
+        if let Some(words) = self.drops.look(network, view.now) {
             tracing::warn!(event = "drops", role = view.me.name(), "{}: {words}", view.me.name());
         }
     }

@@ -15,6 +15,9 @@ use synod_paxos::{Instance, State, leader};
 use crate::host::view::View;
 use crate::status::{HealthState, RoleFinding, topic};
 
+const LARGE_PACKETS_HINT: &str =
+    "a link may have begun to drop large packets. See \"MTU\" in docs/machines.md";
+
 /// A role is reported as stuck after this time without progress, or after five election timeouts if
 /// that is longer.
 const MIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,8 +49,6 @@ pub(super) struct Signs {
 pub(super) struct Progress {
     /// How long a problem must last before it is reported.
     timeout: Duration,
-    /// The size of the largest datagram that the role sends. Warnings quote it when the network's MTU may be too small.
-    datagram: usize,
     /// How long the role has been running, not counting long pauses of the process. All checks
     /// measure time on this clock, so that a pause is not reported as a lack of progress.
     clock: Duration,
@@ -67,10 +68,9 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn new(election: Option<Duration>, datagram: usize, now: Instant) -> Self {
+    pub(super) fn new(election: Option<Duration>, now: Instant) -> Self {
         Progress {
             timeout: MIN_TIMEOUT.max(election.unwrap_or_default() * 5),
-            datagram,
             clock: Duration::ZERO,
             checked_at: now,
             before: Signs::default(),
@@ -148,20 +148,11 @@ impl Progress {
         } else {
             let words = format!(
                 "is {lag} instances behind, and has got none of them for {seconds} s, although it hears heartbeats. \
-                 Unless its log names another cause, {}",
-                self.mtu_hint()
+                 Unless its log names another cause, {LARGE_PACKETS_HINT}"
             );
             ("stuck", words)
         };
         Some(RoleFinding::new(topic::BEHIND, name, HealthState::Degraded, words))
-    }
-
-    fn mtu_hint(&self) -> String {
-        format!(
-            "a link may drop datagrams of {} bytes: lower `datagram` under [network] at all members. See \"MTU\" in \
-             docs/machines.md",
-            self.datagram
-        )
     }
 
     /// Returns a health problem if this primary gets none of its proposals chosen, although a quorum answers it.
@@ -179,8 +170,7 @@ impl Progress {
         }
         let seconds = self.undecided.length(self.clock, self.timeout)?.as_secs();
         let words = format!(
-            "has got no proposal decided for {seconds} s, although a quorum answers. Unless disks hang, {}",
-            self.mtu_hint()
+            "has got no proposal decided for {seconds} s, although a quorum answers. Unless disks hang, {LARGE_PACKETS_HINT}"
         );
         Some(RoleFinding::new(topic::WRITES, "undecided", HealthState::Down, words))
     }

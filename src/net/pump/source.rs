@@ -1,7 +1,7 @@
 //! Where datagrams come from, and how a thread reads them with few system calls.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use synod_paxos::limits::MAX_DATAGRAM;
@@ -17,6 +17,8 @@ pub enum Received {
     Datagrams {
         /// The source address of the datagrams, which may be forged.
         from: SocketAddr,
+        /// The address of this machine to which they were sent, if the socket has several.
+        to: Option<IpAddr>,
         /// The total size of all datagrams, in bytes.
         length: usize,
         /// The size of each datagram except the last, in bytes.
@@ -29,13 +31,13 @@ pub enum Received {
 impl Received {
     /// A single datagram.
     pub fn one(length: usize, from: SocketAddr) -> Self {
-        Received::Datagrams { from, length, each: length }
+        Received::Datagrams { from, to: None, length, each: length }
     }
 
     /// Splits the buffer of a [`Source::receive`] call into its datagrams.
     pub fn datagrams(self, buffer: &[u8]) -> impl Iterator<Item = (SocketAddr, &[u8])> {
         let (from, length, each) = match self {
-            Received::Datagrams { from, length, each } => (Some(from), length, each),
+            Received::Datagrams { from, length, each, .. } => (Some(from), length, each),
             Received::Nothing => (None, 0, 0),
         };
         let bytes = buffer.get(..length).unwrap_or(buffer);
@@ -43,7 +45,7 @@ impl Received {
         bytes.chunks(each.max(1)).filter_map(move |bytes| Some((from?, bytes)))
     }
 
-    /// Appends all datagrams as they are, as in a cluster without keys.
+    /// Appends all datagrams as frames, for a source that carries them whole.
     pub fn admit_all(self, buffer: &[u8], frames: &mut Vec<Datagram>) {
         let datagrams = self.datagrams(buffer);
         frames.extend(datagrams.map(|(from, bytes)| Datagram::new(from, bytes.to_vec())));

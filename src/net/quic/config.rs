@@ -14,7 +14,7 @@ use synod_paxos::limits::MAX_DATAGRAM;
 
 use super::crypto::Identities;
 use super::ids::{ConnectionIds, ResetKey};
-use crate::wire::keys::Keyring;
+use crate::wire::keys::{Access, Key, Keyring};
 
 /// QUIC needs datagrams of at least this many bytes (RFC 9000, section 14).
 pub const MIN_PACKET: usize = 1200;
@@ -22,15 +22,11 @@ pub const MIN_PACKET: usize = 1200;
 /// Packets are never larger, even on loopback. This size fills a jumbo frame of Ethernet.
 pub const MAX_PACKET: usize = 8952;
 
-/// A frame needs a stream unless it fits into a packet of this size, even if packets are larger. QUIC repeats only what
-/// is in a stream, and the sender learns only of a stream whether it is still under way.
+/// The default limit for packets between machines. It fills a frame of Ethernet, with IPv6.
 pub const USUAL_PACKET: usize = 1452;
 
 /// The congestion window begins with this many bytes, or with two packets (RFC 9002, section 7.2).
 const INITIAL_WINDOW: usize = 12_000;
-
-/// The bytes of a packet beside the frame in its datagram: a header, a tag, and the datagram's type and length.
-const PACKET_OVERHEAD: usize = 38;
 
 /// A connection ends after this time without a packet.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,7 +50,7 @@ pub struct Settings {
     pub keyring: Arc<Keyring>,
     /// The name of the role that accepts connections, such as "n1/leader". `None` for a client, which only dials.
     pub role: Option<String>,
-    /// The size of the largest datagram that the network carries, in bytes.
+    /// The limit for the size of packets, in bytes. QUIC finds out how much of it each path carries.
     pub path: usize,
     /// The number of packets that one system call can send.
     pub batch: usize,
@@ -63,13 +59,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    pub(super) fn packet_size(&self) -> usize {
+    pub fn packet_size(&self) -> usize {
         self.path.clamp(MIN_PACKET, MAX_PACKET)
-    }
-
-    /// Returns the size of the largest frame that needs no stream.
-    pub(super) fn max_small_frame(&self) -> usize {
-        self.packet_size().min(USUAL_PACKET) - PACKET_OVERHEAD
     }
 
     pub(super) fn max_batch(&self) -> usize {
@@ -92,22 +83,28 @@ impl Settings {
         })
     }
 
+    /// Returns the key with which a process dials that has none. The peer refuses it, and both sides can say why.
+    pub(super) fn useless_key(&self) -> Key {
+        Key::new(self.derive("synod 9 useless key"), Access::Reader)
+    }
+
     pub(super) fn connection_ids(&self, purpose: &str) -> ConnectionIds {
         ConnectionIds::new(&self.derive("synod 8 connection ids"), purpose, self.reset_key())
     }
 
-    pub(super) fn transport(&self) -> Arc<TransportConfig> {
+    /// Returns the settings of a connection. On loopback, the size that the path carries is known.
+    pub(super) fn transport(&self, is_loopback: bool) -> Arc<TransportConfig> {
+        let first_size = if is_loopback { self.packet_size() } else { MIN_PACKET };
         let mut cubic = CubicConfig::default();
         cubic.initial_window(INITIAL_WINDOW.max(2 * self.packet_size()) as u64);
         let mut discovery = MtuDiscoveryConfig::default();
-        discovery.upper_bound(self.packet_size() as u16);
+        discovery.upper_bound(self.packet_size() as u16).interval(Duration::from_secs(60));
         let mut config = TransportConfig::default();
         config
             .congestion_controller_factory(Arc::new(cubic))
-            .initial_mtu(self.packet_size() as u16)
-            // Handshakes and probes are padded to this size. In jumbo packets, they would fill the first window. quinn also
-            // falls back to this size if only larger packets get lost, and tries these again after a minute.
-            .min_mtu(self.packet_size().min(USUAL_PACKET) as u16)
+            .initial_mtu(first_size as u16)
+            // quinn falls back to this size if only larger packets get lost, and tries these again after a minute.
+            .min_mtu(MIN_PACKET as u16)
             .mtu_discovery_config(Some(discovery))
             .initial_rtt(INITIAL_ROUND_TRIP)
             .max_idle_timeout(Some(VarInt::from_u32(IDLE_TIMEOUT.as_millis() as u32).into()))
@@ -146,17 +143,22 @@ impl Settings {
             .rng_seed(Some(self.derive("synod 8 endpoint")));
         let mut server = None;
         if self.role.is_some() {
-            server = Some(self.server(identities.server_config()?));
+            server =
+                Some(self.server(Arc::new(identities.server_config()?), self.transport(false)));
         }
         // The search never goes beyond the configured size, so it does not matter if the system fragments its probes.
         let allows_mtu_discovery = true;
         Ok(Endpoint::new(Arc::new(config), server, allows_mtu_discovery, None))
     }
 
-    pub(super) fn server(&self, crypto: QuicServerConfig) -> Arc<ServerConfig> {
-        let mut config = ServerConfig::with_crypto(Arc::new(crypto));
+    pub(super) fn server(
+        &self,
+        crypto: Arc<QuicServerConfig>,
+        transport: Arc<TransportConfig>,
+    ) -> Arc<ServerConfig> {
+        let mut config = ServerConfig::with_crypto(crypto);
         // While a handshake waits for its turn, further packets only repeat the first.
-        config.transport_config(self.transport()).migration(false).incoming_buffer_size(0);
+        config.transport_config(transport).migration(false).incoming_buffer_size(0);
         Arc::new(config)
     }
 }

@@ -46,8 +46,8 @@ pub(super) enum Phase {
 #[derive(Debug, Default)]
 pub(super) struct News {
     pub(super) is_established: bool,
-    /// True if the handshake has shown that the two sides have no key in common.
-    pub(super) is_refused: bool,
+    /// Why the handshake has failed, if the two sides do not fit together.
+    pub(super) refusal: Option<super::Event>,
 }
 
 #[derive(Debug)]
@@ -76,7 +76,7 @@ pub(super) struct Connection {
     /// When the last frame was sent or received.
     used_at: Instant,
     /// When the last packet was received.
-    heard_at: Instant,
+    pub(super) heard_at: Instant,
     /// The time since which something has waited for an acknowledgement, and none has come.
     unacknowledged_since: Option<Instant>,
     acknowledgements: u64,
@@ -208,7 +208,7 @@ impl Connection {
                 }
                 Event::ConnectionLost { reason } => {
                     tracing::debug!(peer = %self.peer(), %reason, "a connection has ended");
-                    news.is_refused = is_tls_alert(&reason);
+                    news.refusal = refusal(&reason, self.is_dialled());
                     self.on_end();
                 }
                 Event::Stream(event) => {
@@ -281,6 +281,14 @@ impl Connection {
         }
     }
 
+    /// Asks the peer for a sign of life, unless it owes one.
+    pub(super) fn ping(&mut self, now: Instant) {
+        if self.unacknowledged_since.is_none() {
+            self.unacknowledged_since = Some(now);
+            self.quic.ping();
+        }
+    }
+
     /// Takes no new frames, and goes on with those that it has begun. Their sender does not repeat them meanwhile.
     pub(super) fn finish_frames(&mut self) {
         self.streams.write_rest(&mut self.quic);
@@ -298,7 +306,7 @@ impl Connection {
         buffer.clear();
         while let Some(transmit) = self.quic.poll_transmit(now, batch, buffer) {
             let each = transmit.segment_size.unwrap_or(transmit.size);
-            output.transmit(transmit.destination, buffer, each);
+            output.transmit(transmit.destination, transmit.src_ip, buffer, each);
             buffer.clear();
             // quinn would repeat a close for ever if a peer's long token leaves no room for all its packets.
             if self.quic.is_closed() {
@@ -365,12 +373,23 @@ impl Connection {
     }
 }
 
-/// Returns true if either side has ended the connection with an alert of TLS (RFC 9001, section 4.8).
-fn is_tls_alert(reason: &ConnectionError) -> bool {
-    let is_alert = |code: TransportErrorCode| (0x100..0x200).contains(&u64::from(code));
-    match reason {
-        ConnectionError::TransportError(error) => is_alert(error.code),
-        ConnectionError::ConnectionClosed(close) => is_alert(close.error_code),
-        _ => false,
+/// The alert of TLS that says that the two sides have no application protocol in common (RFC 7301, section 3.2).
+const NO_APPLICATION_PROTOCOL: u8 = 120;
+
+/// Returns what it means if either side has ended a connection with an alert of TLS (RFC 9001, section 4.8).
+pub(super) fn refusal(reason: &ConnectionError, is_dialled: bool) -> Option<super::Event> {
+    let code = match reason {
+        ConnectionError::TransportError(error) => error.code,
+        ConnectionError::ConnectionClosed(close) => close.error_code,
+        _ => return None,
+    };
+    if code == TransportErrorCode::crypto(NO_APPLICATION_PROTOCOL) {
+        Some(super::Event::EarlierVersion)
+    } else if !(0x100..0x200).contains(&u64::from(code)) {
+        None
+    } else if is_dialled {
+        Some(super::Event::Refused)
+    } else {
+        Some(super::Event::Unauthenticated)
     }
 }

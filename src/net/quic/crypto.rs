@@ -30,8 +30,8 @@ use rustls::{
 use super::x509::X509;
 use crate::wire::keys::{Key, Keyring};
 
-/// The name of the application protocol.
-const ALPN: &[u8] = b"synod/8";
+/// The name of the application protocol. Later versions keep it, and name their version in each frame.
+pub(super) const ALPN: &[u8] = b"synod/9";
 
 /// The bytes before the seed of an Ed25519 key in PKCS #8 (RFC 8410, section 10.3).
 const PKCS8_PREFIX: [u8; 16] =
@@ -125,12 +125,15 @@ impl Identities {
         config.try_into().map_err(io::Error::other)
     }
 
-    /// Returns the settings for accepting this peer; `None` if they are the [usual ones](Self::server_config).
+    /// Returns the settings for accepting this peer.
     pub(super) fn server_config_for(
-        &self,
+        self: &Arc<Self>,
         peer: SocketAddr,
-    ) -> io::Result<Option<QuicServerConfig>> {
-        self.x509.as_ref().map(|x509| x509.server_config(peer)).transpose()
+    ) -> io::Result<QuicServerConfig> {
+        match &self.x509 {
+            Some(x509) => x509.server_config(peer),
+            None => self.server_config(),
+        }
     }
 
     /// Returns the key that the dialling side of a finished handshake has proved, if it is still valid.

@@ -1,7 +1,7 @@
-//! Connection ids, and how QUIC's packets are told from plain datagrams on the same port.
+//! Connection ids, and how our packets are told from other datagrams before any work is spent on them.
 //!
-//! Byte 4 of a plain datagram is an `s`. In a packet with a long header it is the last byte of QUIC's version, and in any
-//! other it belongs to a connection id. The receiver has chosen that id, and sets the byte's highest bit.
+//! In a packet with a long header, byte 4 is the last byte of QUIC's version. In any other it belongs to a connection id.
+//! The receiver has chosen that id, and sets the byte's highest bit.
 
 use std::time::Duration;
 
@@ -19,13 +19,18 @@ const ID_BYTES: usize = 8;
 /// This byte of a connection id is byte 4 of a packet with a short header.
 const MARKED_BYTE: usize = 3;
 
-/// Returns true if a datagram looks like a packet of our QUIC. No plain datagram does.
-pub fn is_packet(datagram: &[u8]) -> bool {
+/// Returns true if a datagram looks like a packet of our QUIC.
+pub(super) fn is_packet(datagram: &[u8]) -> bool {
     match *datagram {
         [first, 0, 0, 0, 1, ..] if first & LONG_HEADER != 0 => true,
         [first, _, _, _, marked, ..] => first & LONG_HEADER == 0 && marked & MARK != 0,
         _ => false,
     }
+}
+
+/// Returns true if a datagram looks like those that synod 0.1 sent without QUIC. Their bytes 4 and 5 name their kind.
+pub(super) fn is_of_earlier_version(datagram: &[u8]) -> bool {
+    matches!(datagram, [_, _, _, _, b's', kind, ..] if b"cghiknprtvy".contains(kind))
 }
 
 /// Returns true if a packet belongs to a handshake.
@@ -35,7 +40,7 @@ pub fn has_long_header(packet: &[u8]) -> bool {
 }
 
 /// Returns true if a datagram is a packet that may begin a handshake.
-pub fn is_initial(datagram: &[u8]) -> bool {
+pub(super) fn is_initial(datagram: &[u8]) -> bool {
     matches!(*datagram, [first, 0, 0, 0, 1, ..] if first & (LONG_HEADER | PACKET_TYPE) == LONG_HEADER)
 }
 

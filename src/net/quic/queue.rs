@@ -156,6 +156,10 @@ impl SendQueue {
         }
     }
 
+    pub(super) fn clear(&mut self) {
+        *self = SendQueue::new(Arc::clone(&self.total_bytes));
+    }
+
     pub(super) fn invariants(&self) -> Invariants {
         let is_bounded = self.prompt.bytes <= MAX_PROMPT_BYTES
             && self.in_order.bytes.max(self.bulk.bytes) <= MAX_LANE_BYTES;

@@ -22,10 +22,8 @@ use rustls::{
     SignatureScheme,
 };
 
+use super::crypto::ALPN;
 use crate::wire::certificates::Certificates;
-
-/// It differs from that for keys, so a peer with the other kind of identity is refused at once.
-const ALPN: &[u8] = b"synod/8 x509";
 
 #[derive(Debug)]
 pub(super) struct X509 {

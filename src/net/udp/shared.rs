@@ -7,12 +7,11 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::traffic::Traffic;
-use super::{Addresses, TIMEOUT, Udp, rate_limits};
+use super::{TIMEOUT, Udp, Warnings};
 use crate::env::counters::Counter;
 use crate::membership::party::Party;
 use crate::net::floods::Floods;
@@ -120,30 +119,23 @@ impl Inlet {
 
 impl Udp {
     /// Returns the leader's side of this socket, which becomes the acceptor's. Call this after
-    /// [`with_keys`](Self::with_keys).
+    /// [`with_keys`](Self::with_keys) and [`set_local_link`](Self::set_local_link).
     pub fn share_with_leader(&mut self) -> io::Result<Udp> {
         let inlet = Arc::new(Inlet::new());
-        let addresses = Addresses::default();
-        addresses.keep(self.address);
         let of_leader = Udp {
             socket: self.socket.try_clone()?,
-            offload: Arc::clone(&self.offload),
             address: self.address,
-            outgoing: Mutex::default(),
-            addresses,
-            path: self.path,
+            addresses: Arc::default(),
             buffer: self.buffer,
-            has_warned: AtomicBool::new(false),
             patience: Mutex::new(TIMEOUT),
-            authenticator: Arc::clone(&self.authenticator),
+            offload: Arc::clone(&self.offload),
             quic: Arc::clone(&self.quic),
             alarm: Arc::clone(&self.alarm),
+            local: self.local.clone(),
             floods: Floods::new(self.buffer),
-            readable_clients: Mutex::default(),
-            limits: Mutex::new(rate_limits()),
+            warnings: Warnings::default(),
             reading: Reading::Through(Arc::clone(&inlet)),
             unauthenticated: Counter::default(),
-            replayed: Counter::default(),
             unconnected: Counter::default(),
             traffic: Traffic::default(),
         };
@@ -173,8 +165,6 @@ impl Udp {
 
 #[cfg(test)]
 mod tests {
-    use std::net::UdpSocket;
-
     use synod_paxos::{AcceptorId, LeaderId};
 
     use super::*;
@@ -189,27 +179,21 @@ mod tests {
         encode_one(Header { to, ..Header::NOBODYS }, &StatusRequest::Status).unwrap()
     }
 
-    fn read_once(socket: &Udp) -> Vec<Option<Party>> {
-        let mut buffer = [0; 200];
-        let mut frames = Vec::new();
-        let received = socket.receive(&mut buffer).unwrap();
-        socket.admit(received, &buffer, &mut frames);
-        frames.iter().map(|frame| addressee(&frame.bytes)).collect()
-    }
-
     #[test]
     fn a_frame_reaches_the_role_that_it_names_or_else_both() {
         let mut acceptor = Udp::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let leader = acceptor.share_with_leader().unwrap();
-        let peer = UdpSocket::bind("127.0.0.1:0").unwrap();
-        let mut of_acceptor = Vec::new();
-        for bytes in [frame(LEADER), frame(ACCEPTOR), frame(Party::Client), b"garbage".to_vec()] {
-            peer.send_to(&bytes, acceptor.address()).unwrap();
-            of_acceptor.extend(read_once(&acceptor));
-        }
-        assert_eq!(of_acceptor, [Some(ACCEPTOR), Some(Party::Client), None]);
+        let addressees = |frames: &[Datagram]| {
+            frames.iter().map(|frame| addressee(&frame.bytes)).collect::<Vec<_>>()
+        };
+        let received = [frame(LEADER), frame(ACCEPTOR), frame(Party::Client), b"garbage".to_vec()];
+        let mut frames = received.map(|bytes| Datagram::new(acceptor.address(), bytes)).to_vec();
+        leader.inlet().unwrap().divert(&mut frames, 0);
+        assert_eq!(addressees(&frames), [Some(ACCEPTOR), Some(Party::Client), None]);
         assert!(leader.has_more() && !acceptor.has_more());
-        assert_eq!(read_once(&leader), [Some(LEADER), Some(Party::Client)]);
+        frames.clear();
+        leader.admit(leader.receive(&mut []).unwrap(), &[], &mut frames);
+        assert_eq!(addressees(&frames), [Some(LEADER), Some(Party::Client)]);
 
         leader.wake();
         assert_eq!(leader.inlet().unwrap().wait(Duration::from_secs(600)), Received::Nothing);

@@ -154,7 +154,7 @@ pub(super) fn answer(
     };
     match answer {
         Some(answer) => Message::Reply { id, done: Done { instance, position, answer } },
-        // Members of earlier releases say the same to every read.
+        // The state machine answers no queries.
         None => Message::Refused { id, reason: Refusal::Expired },
     }
 }

@@ -19,16 +19,11 @@ pub struct PieceSettings {
     pub at_once: usize,
     /// True if some commands lack their first piece at the first attempt, as they do after an eviction.
     pub loses_pieces: bool,
-    /// True once the cluster is known to take [even strides](Piece::even_stride).
-    pub has_even_strides: bool,
 }
 
 impl PieceSettings {
-    pub const USUAL: PieceSettings = PieceSettings {
-        at_once: MAX_JOINED / MAX_COMMAND,
-        loses_pieces: false,
-        has_even_strides: false,
-    };
+    pub const USUAL: PieceSettings =
+        PieceSettings { at_once: MAX_JOINED / MAX_COMMAND, loses_pieces: false };
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -69,11 +64,6 @@ impl Large {
 }
 
 impl Session {
-    /// Gives later large commands even strides.
-    pub fn use_even_strides(&mut self) {
-        self.piece_settings.has_even_strides = true;
-    }
-
     pub(super) fn propose_large(
         &mut self,
         command: Arc<[u8]>,
@@ -86,8 +76,7 @@ impl Session {
         let open = BTreeSet::new();
         // A resumed command has no second attempt.
         let loses_piece = self.piece_settings.loses_pieces && name.is_none() && self.apart % 3 == 1;
-        let is_even = self.piece_settings.has_even_strides;
-        let stride = if is_even { Piece::even_stride(command.len()) } else { MAX_COMMAND };
+        let stride = Piece::even_stride(command.len());
         self.large.push(Large {
             handle,
             command,

@@ -550,7 +550,7 @@ fn a_retry_goes_to_the_leader_that_the_caller_names() {
 #[test]
 fn all_pieces_of_a_large_command_but_the_last_are_sent_at_once() {
     let mut asking = Asking::default();
-    session(1).open_from_the_start().propose(vec![7; 2 * MAX_COMMAND + 1].into(), &mut asking);
+    session(1).open_from_the_start().propose(vec![7; 3 * MAX_COMMAND + 1].into(), &mut asking);
     assert_eq!(asking.sends.len(), 2);
 }
 

@@ -282,7 +282,7 @@ fn read_cluster(
     }
     let bytes = folder.read(CLUSTER, MAX_TEXT).map_err(at(CLUSTER))?;
     let (_, text) =
-        unseal(&bytes, cluster::TITLE, cluster::VERSION).map_err(|bad| bad.of(CLUSTER))?;
+        unseal(&bytes, cluster::TITLE, cluster::FORMAT).map_err(|bad| bad.of(CLUSTER))?;
     let parsed = text.parse().map_err(|_| damaged(CLUSTER, 0, "it is no cluster's identity"));
     parsed.map(Some)
 }

@@ -13,6 +13,7 @@
 //! | 1 | the ids of journals |
 //! | 2 | also the incarnations and entry counts of journals |
 //! | 3 | also the name of the state machine, if the member runs another one than the configuration file names |
+//! | 4 | the same. It keeps synod 0.1 away from a folder in which a later version of the protocol has run |
 
 use std::collections::BTreeMap;
 use std::io;
@@ -72,7 +73,7 @@ pub enum PeersError {
 
 const TITLE: &str = "synod peers";
 /// The newest version of the file's format.
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
 
 /// The maximum time until a new entry count is written to the file system. After a power cut, the entry counts in the
 /// file may be out of date by more than this time, because file systems delay the renaming of files. Each write of the
@@ -118,6 +119,8 @@ pub struct Remembered {
 /// The contents of the file about remembered journals.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Known {
+    /// The version of the file; 0 if there is none.
+    version: u32,
     cluster: Bound,
     member: String,
     /// The name of the state machine with which the role has taken part; `None` if it is the name in the configuration
@@ -137,7 +140,14 @@ impl Peers {
         let known = match folder.read(FILE, MAX_TEXT) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let (member, peers) = (owner.member.clone(), BTreeMap::new());
-                Known { cluster: cluster.clone(), member, machine: None, joined: false, peers }
+                Known {
+                    version: 0,
+                    cluster: cluster.clone(),
+                    member,
+                    machine: None,
+                    joined: false,
+                    peers,
+                }
             }
             read => Known::decode(&read?)?,
         };
@@ -160,6 +170,11 @@ impl Peers {
     pub fn with_machine(self, machine: &str) -> Result<Self, PeersError> {
         self.known.admits(machine)?;
         Ok(Peers { machine: machine.to_owned(), ..self })
+    }
+
+    /// Writes the file in the newest version, unless it has that. A role must not start before this has returned.
+    pub fn upgrade(&mut self) -> io::Result<()> {
+        if self.known.version == VERSION { Ok(()) } else { self.change(|_| ()) }
     }
 
     /// The name of the role that remembers these journals, such as "n1/leader".
@@ -261,6 +276,7 @@ impl Peers {
     fn change(&mut self, change: impl FnOnce(&mut Known)) -> io::Result<()> {
         let mut known = self.known.clone();
         change(&mut known);
+        known.version = VERSION;
         self.folder.replace(FILE, known.encode().as_bytes())?;
         (self.known, self.save_at) = (known, None);
         Ok(())
@@ -279,23 +295,18 @@ impl Known {
     }
 
     fn encode(&self) -> String {
-        let Known { cluster, member, machine, joined, peers } = self;
-        let mut text = match (cluster, machine) {
-            (Bound::InWords(words), _) => {
-                format!("{TITLE} 1\ncluster {words}\nmember {member}\n")
-            }
-            (Bound::To(digest), None) => {
-                format!("{TITLE} 2\ncluster {digest}\nmember {member}\njoined {joined}\n")
-            }
-            (Bound::To(digest), Some(machine)) => format!(
-                "{TITLE} 3\ncluster {digest}\nmember {member}\nmachine {machine}\njoined {joined}\n"
-            ),
+        let Known { cluster, member, machine, joined, peers, .. } = self;
+        let cluster = match cluster {
+            Bound::InWords(words) => words.clone(),
+            Bound::To(digest) => digest.to_string(),
         };
+        let machine =
+            machine.as_ref().map(|machine| format!("machine {machine}\n")).unwrap_or_default();
+        let mut text = format!(
+            "{TITLE} {VERSION}\ncluster {cluster}\nmember {member}\n{machine}joined {joined}\n"
+        );
         for (peer, Remembered { journal, incarnation, entry_count }) in peers {
-            text.push_str(&match cluster {
-                Bound::InWords(_) => format!("peer {peer} {journal}\n"),
-                Bound::To(_) => format!("peer {peer} {journal} {incarnation:032x} {entry_count}\n"),
-            });
+            text.push_str(&format!("peer {peer} {journal} {incarnation:032x} {entry_count}\n"));
         }
         seal(&text)
     }
@@ -310,15 +321,17 @@ impl Known {
 
     fn parse(text: &str, version: u32) -> Option<Self> {
         let in_words = version == 1;
-        let mut lines = text.lines().skip(1);
-        let mut value = |name: &str| lines.next()?.strip_prefix(name)?.strip_prefix(' ');
+        let mut lines = text.lines().skip(1).peekable();
+        let mut value = |name: &str| {
+            lines.next_if(|line| line.starts_with(name))?.strip_prefix(name)?.strip_prefix(' ')
+        };
         let cluster = value("cluster")?;
         let cluster = match in_words {
             true => Bound::InWords(cluster.to_owned()),
             false => Bound::To(cluster.parse().ok()?),
         };
         let member = value("member")?.to_owned();
-        let machine = if version < 3 { None } else { Some(value("machine")?.to_owned()) };
+        let machine = value("machine").map(str::to_owned);
         let joined = if in_words { false } else { value("joined")?.parse().ok()? };
         let peer = |line: &str| {
             let line = line.strip_prefix("peer ")?;
@@ -341,7 +354,7 @@ impl Known {
                 .then_some((name, Remembered { journal, incarnation, entry_count }))
         };
         let peers = lines.map(peer).collect::<Option<_>>()?;
-        Some(Known { cluster, member, machine, joined, peers })
+        Some(Known { version, cluster, member, machine, joined, peers })
     }
 }
 
@@ -374,7 +387,7 @@ mod tests {
         (any::<[u8; 16]>(), names(), machine, any::<bool>(), peers).prop_map(
             |(digest, member, machine, joined, peers)| {
                 let cluster = Bound::To(ClusterDigest(digest));
-                Known { cluster, member, machine, joined, peers }
+                Known { version: VERSION, cluster, member, machine, joined, peers }
             },
         )
     }
@@ -401,7 +414,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_panics(text in "(synod peers [123]\n)?(cluster a\n)?(peer |[a-z] ?|\n|é){0,20}") {
+        fn no_text_panics(text in "(synod peers [1-4]\n)?(cluster a\n)?(peer |[a-z] ?|\n|é){0,20}") {
             let _ = Known::decode(text.as_bytes());
             let _ = Known::decode(seal(&text).as_bytes());
         }
@@ -490,8 +503,8 @@ mod tests {
         assert_eq!(open().unwrap().of("n2/leader"), known);
         write(8);
         assert_matches!(open(), Err(PeersError::OtherCluster));
-        fs::write(path.join(FILE), seal("synod peers 4\n")).unwrap();
-        assert_matches!(open(), Err(PeersError::Newer { version: 4 }));
+        fs::write(path.join(FILE), seal("synod peers 5\n")).unwrap();
+        assert_matches!(open(), Err(PeersError::Newer { version: 5 }));
     }
 
     /// A member that has taken part with a name of its own cannot go back to the name in the file, or change its name.
@@ -503,7 +516,6 @@ mod tests {
             peers.with_machine(machine).map_err(|error| error.to_string())
         };
         open("kv").unwrap().join().unwrap();
-        assert!(fs::read_to_string(path.join(FILE)).unwrap().starts_with("synod peers 2\n"));
         open("typo").unwrap().remember("n2/leader", at(7, 1, 3)).unwrap();
         open("bank").unwrap().join().unwrap();
         assert!(open("bank").unwrap().joined());

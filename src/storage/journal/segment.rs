@@ -146,8 +146,7 @@ pub(crate) fn oldest_needed(bytes: &[u8]) -> u64 {
 /// Creates the first bytes of a segment, up to the offset [`START`].
 pub(super) fn head(owner: &[u8], Position { number, first, oldest }: Position) -> Vec<u8> {
     let mut head = Vec::with_capacity(START);
-    // As long as all segments are needed, the format version is 1, so that earlier versions of the program can read the
-    // journal.
+    // A stored head is compared with these bytes, so each position has one version.
     let (version, oldest) = if oldest > FIRST { (VERSION, oldest) } else { (1, 0) };
     head.extend_from_slice(MAGIC);
     head.extend_from_slice(&version.to_le_bytes());

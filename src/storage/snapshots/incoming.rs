@@ -162,14 +162,6 @@ impl Snapshotter {
         Ok(())
     }
 
-    /// Returns the fetch that is under way.
-    pub fn fetch_mut(&mut self) -> Option<&mut Fetch> {
-        match &mut self.incoming {
-            Some(Incoming::Fetch(fetch)) => Some(fetch),
-            _ => None,
-        }
-    }
-
     /// The fetch or the restore that is under way.
     pub fn progress(&self) -> Option<TaskProgress> {
         let (task, done, total) = match self.incoming.as_ref()? {

@@ -1,9 +1,8 @@
 //! Which state machine a backup is of, so that no cluster is founded with the state of another.
 //!
 //! The `machine` of a cluster's identity does not tell: it is `kv` whatever the program runs. The format of snapshots has
-//! no room for another field, and a new version of it would keep 0.1.3 from saving and restoring backups. So the names
-//! follow the members in the backup's copy of the identity, as members without roles. No real member has a colon in its
-//! name, and earlier versions do not look at the members of a backup.
+//! no field for the names, so they follow the members in the backup's copy of the identity, as members without roles. No
+//! real member has a colon in its name.
 //!
 //! ```text
 //! member machine:etcd
@@ -87,7 +86,7 @@ mod tests {
                            replies 0\nquorums 1 1\nmember machine leader acceptor\n";
 
     #[test]
-    fn an_origin_is_stored_in_an_identity_that_earlier_versions_read() {
+    fn an_origin_is_stored_in_an_identity() {
         let cluster: ClusterIdentity = CLUSTER.parse().unwrap();
         for (program, lines) in [
             (None, ""),

@@ -10,7 +10,7 @@
 //! digest  = BLAKE3 hash of all bytes before the digest
 //! ```
 //!
-//! All numbers are little-endian. A file has the lowest version that can hold its state. The identity in a backup also
+//! All numbers are little-endian. The identity in a backup also
 //! has its [origin](super::origin).
 
 use std::borrow::Cow;
@@ -485,7 +485,6 @@ impl SnapshotDir {
     ) -> io::Result<()> {
         let rest = if progress.is_some() { REST_FACTOR } else { 0 };
         let program = self.program.as_deref().map(String::as_str);
-        // Leaders of 0.1.3 would take a snapshot with an origin for that of another cluster.
         let origin = match form {
             Form::Backup => Origin::of(&self.cluster, &self.machine, program),
             _ => Origin::default(),
@@ -629,20 +628,8 @@ fn write(
     let (chain, sessions) = (Cow::Borrowed(chain), Cow::Borrowed(sessions));
     let state = State { cluster: cluster.to_string().into(), until, applied, chain, sessions };
     let Sessions { time, pieces, .. } = &snapshot.sessions;
-    let (version, state) = match machine.active() {
-        active if time.stamp.is_some() => {
-            (VERSION, codec::to_vec(&(state, active, time, epoch, pieces, time.stamp), usize::MAX))
-        }
-        active if !pieces.is_empty() => {
-            (5, codec::to_vec(&(state, active, time, epoch, pieces), usize::MAX))
-        }
-        active if epoch.number > 0 => (4, codec::to_vec(&(state, active, time, epoch), usize::MAX)),
-        active if time.last_tick().is_some() => {
-            (3, codec::to_vec(&(state, active, time), usize::MAX))
-        }
-        0 => (1, codec::to_vec(&state, usize::MAX)),
-        active => (2, codec::to_vec(&(state, active), usize::MAX)),
-    };
+    let state =
+        codec::to_vec(&(state, machine.active(), time, epoch, pieces, time.stamp), usize::MAX);
     let state = state.map_err(io::Error::other)?;
     let mut hasher = blake3::Hasher::new();
     let mut add = |bytes: &[u8]| {
@@ -650,7 +637,7 @@ fn write(
         write(bytes)
     };
     add(MAGIC)?;
-    add(&version.to_le_bytes())?;
+    add(&VERSION.to_le_bytes())?;
     add(&(state.len() as u64).to_le_bytes())?;
     add(&state)?;
     let mut add = |piece: &[u8]| add(&(piece.len() as u64).to_le_bytes()).and_then(|()| add(piece));

@@ -21,7 +21,7 @@ pub(super) const PIECE_SIZE: Limit<u64> = Limit::new(PIECE, Site::ShortTransfers
 /// The maximum number of pieces in one request.
 pub const MOST: u32 = 64;
 
-/// The number of pieces that may be under way by QUIC: at the start, and at most. The latter fills a link of 400 Mbit/s at
+/// The number of pieces that may be under way: at the start, and at most. The latter fills a link of 400 Mbit/s at
 /// a round trip of 80 ms.
 const MIN_PIECES: usize = 8;
 pub(super) const MAX_PIECES: usize = 256;
@@ -80,47 +80,15 @@ pub enum Transfer {
         bytes: Vec<u8>,
     },
     /// To a client: the leader lacks a part of the history that it wants, from this instance on. To a leader: the
-    /// snapshot with this end is gone. Leaders before 0.1.4 ignore that.
+    /// snapshot with this end is gone.
     Behind(Instance),
     /// To a client: the leader cannot make the snapshot, for this reason. To a leader: the file that it has sent is
-    /// damaged. Leaders before 0.1.4 ignore that.
+    /// damaged.
     Failed(String),
 }
 
 impl Framed for Transfer {
     const KIND: Kind = Kind::Transfer;
-}
-
-/// Measures the shortest time from the first request for a piece to its arrival.
-#[derive(Debug, Default)]
-struct RoundTrip {
-    /// The offset at which all requests so far end.
-    asked: u64,
-    /// The piece that is being timed, and the time of the first request for it.
-    timed: Option<(u64, Instant)>,
-    shortest: Option<Duration>,
-}
-
-impl RoundTrip {
-    fn on_request(&mut self, end: u64, now: Instant) {
-        if self.asked < end {
-            self.timed.get_or_insert((self.asked, now));
-            self.asked = end;
-        }
-    }
-
-    fn on_piece(&mut self, at: u64, now: Instant) {
-        if let Some((_, asked_at)) = self.timed.take_if(|(timed, _)| *timed == at) {
-            let took = now.saturating_duration_since(asked_at);
-            self.shortest = Some(self.shortest.map_or(took, |shortest| shortest.min(took)));
-        }
-    }
-
-    /// The wait before a request is first repeated. If it were shorter than the round trip, each request would count as
-    /// lost, and the next one would never ask for more pieces.
-    fn first_wait(&self) -> Duration {
-        (2 * self.shortest.unwrap_or_default()).clamp(FIRST_WAIT, WAIT_AFTER_OFFER)
-    }
 }
 
 /// A snapshot file that is being fetched.
@@ -141,10 +109,6 @@ pub struct Fetch {
     asked: u64,
     /// The offset of the next gap to ask for again, after a timeout.
     next_gap: Option<u64>,
-    /// The number of pieces in the last request.
-    pieces: u32,
-    /// It is measured only without QUIC, where a timeout halves the next request.
-    round_trip: RoundTrip,
     wait: Duration,
     /// The time of the next request, if no answer arrives before.
     due: Instant,
@@ -161,8 +125,8 @@ pub struct Fetch {
     longest_gap: Option<Duration>,
     /// True if the link has taken longer than [`WAIT_AFTER_OFFER`] for a piece. Then pieces are late rather than lost.
     is_link_slow: bool,
-    /// Present if the pieces come by QUIC. Further ones are then requested before the last have arrived.
-    read_ahead: Option<ReadAhead>,
+    /// Further pieces are requested before the last have arrived.
+    read_ahead: ReadAhead,
 }
 
 impl Fetch {
@@ -177,9 +141,7 @@ impl Fetch {
             beyond,
             asked,
             next_gap: None,
-            pieces: 1,
             piece_size: PIECE,
-            round_trip: RoundTrip::default(),
             wait: FIRST_WAIT,
             due: now,
             is_gone: false,
@@ -189,7 +151,7 @@ impl Fetch {
             last_piece_at: now,
             longest_gap: None,
             is_link_slow: false,
-            read_ahead: None,
+            read_ahead: ReadAhead::new(MAX_PIECES - MIN_PIECES),
         }
     }
 
@@ -200,21 +162,14 @@ impl Fetch {
         Fetch { former_senders, ..self }
     }
 
-    /// Tells the fetch that its pieces come by QUIC from now on.
-    pub fn on_quic(&mut self) {
-        self.read_ahead.get_or_insert_with(|| ReadAhead::new(MAX_PIECES - MIN_PIECES));
-    }
-
     pub fn buggified(self, buggify: Buggify) -> Self {
         Fetch { piece_size: buggify.limit(PIECE_SIZE), ..self }
     }
 
     pub fn invariants(&self) -> Invariants {
-        holds((1..=MOST).contains(&self.pieces), "no pieces of a file are asked for, or too many")?;
         let waits = FIRST_WAIT..=LONGEST_WAIT;
         holds(waits.contains(&self.wait), "the wait for the pieces of a file is out of range")?;
-        let max_pieces = if self.read_ahead.is_some() { MAX_PIECES as u64 } else { MOST.into() };
-        let ahead = self.at + 1..self.at + max_pieces * self.piece_size;
+        let ahead = self.at + 1..self.at + MAX_PIECES as u64 * self.piece_size;
         let are_ahead = self.beyond.iter().all(|offset| ahead.contains(offset));
         holds(are_ahead, "a piece of a file is noted that was not asked for, or is not early")
     }
@@ -235,7 +190,7 @@ impl Fetch {
     /// requests go to the other leader.
     pub fn offered_by(&mut self, from: Id, now: Instant) {
         self.offered_at = Some(now);
-        if self.wait > self.round_trip.first_wait() {
+        if self.wait > FIRST_WAIT {
             self.from = from;
         }
         if !self.is_link_slow {
@@ -314,44 +269,19 @@ impl Fetch {
         let offset = usize::try_from(at).map_err(io::Error::other)?;
         self.file.write_at(offset, bytes)?;
         self.is_gone = false;
-        if let Some(read_ahead) = &mut self.read_ahead {
-            read_ahead.on_arrival(now);
-        }
+        self.read_ahead.on_arrival(now);
         self.beyond.insert(at);
         while self.beyond.remove(&self.at) {
             self.at += self.piece_size;
         }
-        self.round_trip.on_piece(at, now);
-        self.wait = self.round_trip.first_wait();
+        self.wait = FIRST_WAIT;
         self.due = if self.is_whole() { now } else { now + self.wait };
         Ok(())
     }
 
-    /// The next request, if all pieces of the last request have arrived, or if the time to wait for them is over. Each
-    /// request asks for more pieces than the previous request, as long as no piece is lost.
-    pub fn next_question(&mut self, now: Instant) -> Option<Transfer> {
-        if let Some(read_ahead) = &self.read_ahead {
-            let window = (MIN_PIECES + read_ahead.parts(now)) as u64;
-            return self.next_question_by_quic(window, now);
-        }
-        let has_come = self.at >= self.asked;
-        if self.is_whole() || !has_come && now < self.due {
-            return None;
-        }
-        if has_come {
-            self.pieces = (self.pieces * 2).min(MOST);
-        } else {
-            self.pieces = (self.pieces / 2).max(1);
-            self.wait = (self.wait * 2).min(LONGEST_WAIT);
-        }
-        self.due = now + self.wait;
-        self.asked = self.at + u64::from(self.pieces) * self.piece_size;
-        self.round_trip.on_request(self.asked, now);
-        Some(Transfer::Ask { until: self.until, at: self.at, pieces: self.pieces })
-    }
-
     /// Asks for each gap again if nothing has come for too long, or else for more if a quarter of the window is free.
-    fn next_question_by_quic(&mut self, window: u64, now: Instant) -> Option<Transfer> {
+    pub fn next_question(&mut self, now: Instant) -> Option<Transfer> {
+        let window = (MIN_PIECES + self.read_ahead.parts(now)) as u64;
         if self.is_whole() {
             return None;
         }
@@ -370,10 +300,10 @@ impl Fetch {
             }
             self.asked..window_end
         };
-        self.pieces = ((wanted.end - wanted.start) / self.piece_size).min(MOST.into()) as u32;
-        self.asked = self.asked.max(wanted.start + u64::from(self.pieces) * self.piece_size);
+        let pieces = ((wanted.end - wanted.start) / self.piece_size).min(MOST.into()) as u32;
+        self.asked = self.asked.max(wanted.start + u64::from(pieces) * self.piece_size);
         self.due = if self.next_gap.is_some() { now } else { now + self.wait };
-        Some(Transfer::Ask { until: self.until, at: wanted.start, pieces: self.pieces })
+        Some(Transfer::Ask { until: self.until, at: wanted.start, pieces })
     }
 
     /// Returns the first run of pieces from this offset on that were asked for, and have not arrived.

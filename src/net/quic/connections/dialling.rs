@@ -9,12 +9,13 @@ use quinn_proto::{ClientConfig, ConnectionHandle};
 use smallvec::SmallVec;
 
 use super::{Connections, MAX_PER_PEER, Peer};
-use crate::net::quic::Output;
 use crate::net::quic::connection::{
     Connection, DIAL_INTERVAL, HANDSHAKE_TIMEOUT, Phase, QUEUED_INTERVAL,
 };
 use crate::net::quic::crypto::server_name;
+use crate::net::quic::knocks::KNOCK;
 use crate::net::quic::queue::SendQueue;
+use crate::net::quic::{Event, Output};
 use crate::wire::keys::Key;
 
 /// A client repeats its dial for the first time after this pause. It may be one of many, and the member only late.
@@ -37,7 +38,7 @@ impl Connections {
         output: &mut dyn Output,
     ) -> io::Result<()> {
         let own_key = self.settings.keyring.read().own;
-        let key = own_key.ok_or_else(|| io::Error::other("there is no valid key"))?;
+        let key = own_key.unwrap_or_else(|| self.settings.useless_key());
         if let Some(peer) = self.peers.get_mut(&address) {
             peer.is_member = true;
         }
@@ -60,7 +61,16 @@ impl Connections {
         if self.connections_to(address).any(is_recent_dial) {
             return Ok(());
         }
-        self.dial(address, key, now, output)
+        let has_failed = |(_, earlier): (_, &Connection)| {
+            earlier.is_unanswered_dial() || earlier.is_silent(self.silence(), now)
+        };
+        let is_unanswered = self.connections_to(address).any(has_failed);
+        self.dial(address, key, now, output)?;
+        if is_unanswered {
+            output.transmit(address, None, KNOCK, KNOCK.len());
+            output.report(address, Event::Unanswered);
+        }
+        Ok(())
     }
 
     fn dial(
@@ -72,7 +82,7 @@ impl Connections {
     ) -> io::Result<()> {
         let first_id = self.first_ids.generate_first();
         let mut config = ClientConfig::new(Arc::new(self.identities.client_config(&key, address)?));
-        config.transport_config(Arc::clone(&self.transport));
+        config.transport_config(self.transport_to(address));
         config.initial_dst_cid_provider(Arc::new(move || first_id));
         let connected = self.endpoint.connect(now, config, address, &server_name(&key));
         let (handle, quic) = connected.map_err(io::Error::other)?;

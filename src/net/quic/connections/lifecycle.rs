@@ -81,10 +81,8 @@ impl Connections {
         let Some(connection) = self.connections.get_mut(&handle) else { return frames };
         let news = connection.poll(&self.identities, now, &mut frames);
         let address = connection.peer();
-        if news.is_refused {
-            let is_dialled = connection.is_dialled();
-            output
-                .report(address, if is_dialled { Event::Refused } else { Event::Unauthenticated });
+        if let Some(refusal) = news.refusal {
+            output.report(address, refusal);
         }
         if connection.phase != Phase::Established {
             self.retire(address, handle);

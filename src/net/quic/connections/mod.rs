@@ -15,10 +15,11 @@
 mod dialling;
 mod lifecycle;
 mod receiving;
+mod ways;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -29,18 +30,20 @@ use smallvec::SmallVec;
 use synod_paxos::{Invariants, holds};
 
 use super::accepted::{Accepted, MAX_ESTABLISHED, MAX_UNFINISHED};
-use super::config::{INITIAL_ROUND_TRIP, Settings};
+use super::config::Settings;
 use super::connection::{Connection, HANDSHAKE_TIMEOUT, Phase};
 use super::crypto::Identities;
 use super::handshakes::Handshakes;
 use super::ids::ConnectionIds;
 use super::initials::Initials;
+use super::knocks::Knocks;
 use super::queue::{Lane, MAX_WAIT, SendQueue, Ticket, Waiting};
 use super::{Addressee, Output};
 use crate::env::earlier;
-use crate::wire::Kind;
+use crate::membership::party::Party;
 use crate::wire::datagram::Datagram;
 use crate::wire::keys::{Access, Quota};
+use crate::wire::{Kind, SMALL_FRAME, sender};
 
 /// A peer is dialled again once it has acknowledged nothing for this time and some round trips.
 const MEMBER_SILENCE: Duration = Duration::from_millis(500);
@@ -75,11 +78,16 @@ pub struct Connections {
     settings: Settings,
     endpoint: Endpoint,
     identities: Arc<Identities>,
-    transport: Arc<TransportConfig>,
+    /// The settings of connections to other machines, and of those on loopback.
+    remote_transport: Arc<TransportConfig>,
+    loopback_transport: Arc<TransportConfig>,
     /// Draws the first connection id of each dial.
     first_ids: ConnectionIds,
     connections: BTreeMap<ConnectionHandle, Box<Connection>>,
     peers: BTreeMap<SocketAddr, Peer>,
+    /// See [`ways`].
+    callers: BTreeMap<Party, ways::Calls>,
+    knocks: Knocks,
     /// The alarm of each connection. It may be too early, so that it seldom has to move.
     alarms: BTreeSet<(Instant, ConnectionHandle)>,
     /// The connections that acknowledge their packets once the socket has no more, or at their alarm.
@@ -101,10 +109,13 @@ impl Connections {
         Ok(Connections {
             endpoint: settings.endpoint(&identities)?,
             identities,
-            transport: settings.transport(),
+            remote_transport: settings.transport(false),
+            loopback_transport: settings.transport(true),
             first_ids: settings.connection_ids("first"),
             connections: BTreeMap::new(),
             peers: BTreeMap::new(),
+            callers: BTreeMap::new(),
+            knocks: Knocks::default(),
             alarms: BTreeSet::new(),
             gathering: BTreeSet::new(),
             initials: Initials::new(now),
@@ -117,18 +128,23 @@ impl Connections {
         })
     }
 
-    pub fn is_connected(&self, peer: SocketAddr) -> bool {
+    pub(super) fn is_connected(&self, peer: SocketAddr) -> bool {
         self.current(peer).is_some()
     }
 
     /// If the peer has answered a dial whose handshake is not over, returns how long that has waited behind others.
-    pub fn handshake_wait(&self, peer: SocketAddr, now: Instant) -> Option<Duration> {
-        if self.is_connected(peer) {
+    pub fn handshake_wait(&self, peer: &Addressee, now: Instant) -> Option<Duration> {
+        let Addressee::Role(_, ways) = peer else { return None };
+        if ways.iter().any(|way| self.is_connected(*way)) {
             return None;
         }
         let is_answered =
             |dial: &&Connection| dial.phase == Phase::Handshake && dial.has_heard_peer();
-        let dial = self.connections_to(peer).map(|(_, dial)| dial).find(is_answered)?;
+        let dial = ways
+            .iter()
+            .flat_map(|way| self.connections_to(*way))
+            .map(|(_, dial)| dial)
+            .find(is_answered)?;
         let age = now.saturating_duration_since(dial.began);
         // A thousand clients take more than a second. If they went on to the next member, it would have a queue too.
         if dial.is_behind_others {
@@ -138,46 +154,65 @@ impl Connections {
         }
     }
 
-    /// Returns the smoothed round trip to a peer, or a guess if it is not connected.
-    pub fn round_trip(&self, peer: SocketAddr) -> Duration {
-        self.current(peer).map_or(INITIAL_ROUND_TRIP, |(_, connection)| connection.quic.rtt())
+    /// Returns the smoothed round trip to a peer; `None` if it is not connected.
+    pub fn round_trip(&self, peer: &Addressee, now: Instant) -> Option<Duration> {
+        let first_way = || match peer {
+            Addressee::Role(_, ways) => ways.first().copied(),
+            Addressee::Asker(_) => None,
+        };
+        let (_, connection) = self.current(self.best_way(peer, now).or_else(first_way)?)?;
+        Some(connection.quic.rtt())
     }
 
     /// Queues a frame, and sends what congestion control allows. Fails like a full socket if too many frames wait.
     pub fn send(
         &mut self,
-        to: Addressee,
+        to: &Addressee,
         frame: &[u8],
         ticket: Option<Ticket>,
         now: Instant,
         output: &mut dyn Output,
     ) -> io::Result<()> {
-        let address = to.address();
-        // The owner may not have run the timers for long, and the connection may have ended meanwhile.
-        if let Some((handle, connection)) = self.current(address)
-            && connection.alarm.is_some_and(|alarm| alarm <= now)
-        {
-            self.on_alarm(handle, now, output);
-        }
-        // The next alarm of a replaced connection may be seconds away.
-        self.drop_replaced(address, now, output);
-        if let Addressee::Member(_) = to {
-            self.keep_connected(address, now, output)?;
-        }
         let needs_stream = self.needs_stream(frame, now);
+        // The clients in a member's process use its socket too.
+        let is_of_client = Kind::of(frame).is_some() && sender(frame) == Some(Party::Client);
+        let is_between_roles =
+            matches!(to, Addressee::Role(..)) && self.settings.role.is_some() && !is_of_client;
+        let frame =
+            Waiting { bytes: Bytes::copy_from_slice(frame), needs_stream, ticket, since: now };
+        let ways = self.open_ways(to, now, output)?;
+        let (first, others) =
+            ways.split_first().ok_or_else(|| io::Error::other("its name has no address"))?;
+        for other in others {
+            // The first way decides about the result.
+            let _ = self.push(*other, frame.clone(), is_between_roles, output);
+        }
+        self.push(*first, frame, is_between_roles, output)
+    }
+
+    fn push(
+        &mut self,
+        address: SocketAddr,
+        frame: Waiting,
+        is_between_roles: bool,
+        output: &mut dyn Output,
+    ) -> io::Result<()> {
+        let Waiting { needs_stream, since: now, .. } = frame;
         let is_doubtful = self.settings.role.is_none()
             && !needs_stream
             && self.current(address).is_some_and(|(_, it)| it.is_silent(self.silence(), now));
         let peer = self.peers.get_mut(&address).ok_or(io::ErrorKind::NotConnected)?;
         peer.queue.expire(now);
-        let lane = match to {
-            _ if needs_stream && Kind::of(frame) == Some(Kind::Transfer) => Lane::Bulk,
-            _ if needs_stream || (ticket.is_some() && peer.queue.is_congested()) => Lane::InOrder,
-            Addressee::Member(_) if self.settings.role.is_some() => Lane::Prompt,
-            _ => Lane::InOrder,
+        let lane = if needs_stream && Kind::of(&frame.bytes) == Some(Kind::Transfer) {
+            Lane::Bulk
+        } else if needs_stream
+            || !is_between_roles
+            || (frame.ticket.is_some() && peer.queue.is_congested())
+        {
+            Lane::InOrder
+        } else {
+            Lane::Prompt
         };
-        let frame =
-            Waiting { bytes: Bytes::copy_from_slice(frame), needs_stream, ticket, since: now };
         peer.doubtful = if is_doubtful { Some(frame.clone()) } else { None };
         if !peer.queue.push(lane, frame) {
             return Err(io::ErrorKind::WouldBlock.into());
@@ -188,11 +223,11 @@ impl Connections {
         Ok(())
     }
 
-    /// Handles packets from one address, and appends the frames that they complete. Returns true if all of them were for
+    /// Handles packets from one address to one of this machine, and appends the frames that they complete. Returns true if all of them were for
     /// connections with other members.
     pub fn receive<'a>(
         &mut self,
-        from: SocketAddr,
+        way: (SocketAddr, Option<IpAddr>),
         packets: impl Iterator<Item = &'a [u8]>,
         frames: &mut Vec<Datagram>,
         now: Instant,
@@ -201,7 +236,7 @@ impl Connections {
         let mut touched = SmallVec::<ConnectionHandle, 2>::new();
         let mut are_of_members = true;
         for packet in packets {
-            match self.route(from, packet, now, output) {
+            match self.route(way, packet, now, output) {
                 Some(handle) if touched.contains(&handle) => {}
                 Some(handle) => touched.push(handle),
                 None => are_of_members = false,
@@ -299,6 +334,11 @@ impl Connections {
         if is_impostor { None } else { Some((key.access, keys.quotas.get(&key.id).cloned())) }
     }
 
+    fn transport_to(&self, peer: SocketAddr) -> Arc<TransportConfig> {
+        let is_loopback = peer.ip().to_canonical().is_loopback();
+        Arc::clone(if is_loopback { &self.loopback_transport } else { &self.remote_transport })
+    }
+
     fn silence(&self) -> Duration {
         if self.settings.role.is_some() { MEMBER_SILENCE } else { CLIENT_SILENCE }
     }
@@ -308,8 +348,7 @@ impl Connections {
     fn needs_stream(&mut self, frame: &[u8], now: Instant) -> bool {
         self.note_size(frame, now);
         let has_large_frames = self.large_frame_at.is_some_and(|at| now < at + MAX_WAIT);
-        frame.len() > self.settings.max_small_frame()
-            || (has_large_frames && Kind::of(frame) == Some(Kind::References))
+        frame.len() > SMALL_FRAME || (has_large_frames && Kind::of(frame) == Some(Kind::References))
     }
 
     fn note_size(&mut self, frame: &[u8], now: Instant) {

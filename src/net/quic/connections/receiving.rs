@@ -1,16 +1,22 @@
 //! Routes received packets to their connections, and lets new connections in.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Instant;
 
-use quinn_proto::{ConnectionError, ConnectionHandle, DatagramEvent, Incoming, Transmit};
+use quinn_proto::{ConnectionHandle, DatagramEvent, Incoming, Transmit};
 
 use super::Connections;
 use crate::net::quic::acknowledgements::Acknowledge;
 use crate::net::quic::config::{MAX_PACKET, MIN_PACKET};
-use crate::net::quic::connection::{Connection, HANDSHAKE_TIMEOUT, Phase, QUEUED_INTERVAL};
+use crate::net::quic::connection::{
+    Connection, HANDSHAKE_TIMEOUT, Phase, QUEUED_INTERVAL, refusal,
+};
 use crate::net::quic::handshakes::{self, Source};
-use crate::net::quic::ids::{is_initial, is_marked, is_retry, mark_if_reset};
+use crate::net::quic::ids::{
+    is_initial, is_marked, is_of_earlier_version, is_packet, is_retry, mark_if_reset,
+};
+use crate::net::quic::knocks::KNOCK;
 use crate::net::quic::{Event, Output};
 use crate::wire::datagram::Datagram;
 
@@ -22,30 +28,38 @@ impl Connections {
     /// Gives a packet to its connection, and returns that. Returns `None` if there is no such connection.
     pub(super) fn route(
         &mut self,
-        from: SocketAddr,
+        (from, to): (SocketAddr, Option<IpAddr>),
         packet: &[u8],
         now: Instant,
         output: &mut dyn Output,
     ) -> Option<ConnectionHandle> {
+        if !is_packet(packet) {
+            if is_of_earlier_version(packet) {
+                output.report(from, Event::EarlierVersion);
+            } else if packet != KNOCK {
+                output.report(from, Event::Dropped);
+            } else if self.knocks.on_knock(from) {
+                output.report(from, Event::PathTooSmall);
+            }
+            return None;
+        }
         // A small packet begins no handshake. A few bytes of a huge one would keep all of it in memory.
         let may_begin = is_initial(packet) && packet.len() >= MIN_PACKET;
+        if may_begin {
+            self.knocks.on_large_packet(from);
+        }
         if packet.len() > MAX_PACKET || (may_begin && !self.initials.allows(self.source(from), now))
         {
             output.report(from, Event::Dropped);
             return None;
         }
         self.buffer.clear();
-        match self.endpoint.handle(now, from, None, None, packet.into(), &mut self.buffer) {
+        match self.endpoint.handle(now, from, to, None, packet.into(), &mut self.buffer) {
             Some(DatagramEvent::ConnectionEvent(handle, event)) => {
                 let connection = self.connections.get_mut(&handle)?;
-                // A machine with several addresses may answer from another one than was dialled. QUIC would drop that.
+                // Connections do not migrate. A peer at a new address dials again.
                 if connection.peer() != from {
-                    let peer = connection.peer();
-                    return if connection.is_dialled() {
-                        self.route(peer, packet, now, output)
-                    } else {
-                        None
-                    };
+                    return None;
                 }
                 connection.quic.handle_event(event);
                 connection.on_packet(now);
@@ -71,7 +85,7 @@ impl Connections {
     /// Sends what the endpoint has written to the buffer.
     fn respond(&mut self, response: &Transmit, output: &mut dyn Output) {
         mark_if_reset(&mut self.buffer);
-        output.transmit(response.destination, &self.buffer, response.size);
+        output.transmit(response.destination, response.src_ip, &self.buffer, response.size);
     }
 
     fn on_incoming(&mut self, incoming: Incoming, now: Instant, output: &mut dyn Output) {
@@ -109,7 +123,7 @@ impl Connections {
         let rank = *incoming.orig_dst_cid();
         let is_one_of_many = incoming.remote_address_validated();
         let server = match self.identities.server_config_for(from) {
-            Ok(crypto) => crypto.map(|crypto| self.settings.server(crypto)),
+            Ok(crypto) => self.settings.server(Arc::new(crypto), self.transport_to(from)),
             Err(error) => {
                 tracing::debug!(%error, %from, "cannot accept a connection");
                 self.endpoint.ignore(incoming);
@@ -117,7 +131,7 @@ impl Connections {
             }
         };
         self.buffer.clear();
-        match self.endpoint.accept(incoming, now, &mut self.buffer, server) {
+        match self.endpoint.accept(incoming, now, &mut self.buffer, Some(server)) {
             Ok((handle, quic)) => {
                 let has_hello = quic.crypto_session().handshake_data().is_some();
                 let mut connection = Connection::new(quic, None, rank, now);
@@ -135,16 +149,13 @@ impl Connections {
                 }
                 self.flush(handle, now, output);
             }
-            Err(error) => {
-                let is_refusal = matches!(error.cause, ConnectionError::TransportError(_));
-                match error.response {
-                    Some(response) if is_refusal => {
-                        self.respond(&response, output);
-                        output.report(from, Event::Unauthenticated);
-                    }
-                    _ => output.report(from, Event::Dropped),
+            Err(error) => match (error.response, refusal(&error.cause, false)) {
+                (Some(response), Some(refusal)) => {
+                    self.respond(&response, output);
+                    output.report(from, refusal);
                 }
-            }
+                _ => output.report(from, Event::Dropped),
+            },
         }
     }
 

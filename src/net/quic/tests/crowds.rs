@@ -111,7 +111,7 @@ fn many_clients_are_let_in_one_at_a_time_and_a_member_goes_first() {
     network.pass(20 * MILLI);
     assert!(network.count(member, Event::Connected) <= 41);
     let last = &network.sockets[&address(299)].connections;
-    assert_eq!(last.handshake_wait(member, network.now), Some(20 * MILLI));
+    assert_eq!(last.handshake_wait(&role_at(member), network.now), Some(20 * MILLI));
 
     network.member(2);
     network.send(peer, member, b"restarted");
@@ -131,7 +131,10 @@ fn a_client_behind_a_queue_waits_until_its_handshake_times_out() {
     network.sockets.remove(&member);
     network.pass(2 * SECOND);
     let is_queued = |network: &Network, machine| {
-        network.sockets[&address(machine)].connections.handshake_wait(member, network.now).is_some()
+        network.sockets[&address(machine)]
+            .connections
+            .handshake_wait(&role_at(member), network.now)
+            .is_some()
     };
     assert!(is_queued(&network, 199));
     network.pass(SECOND);
@@ -144,7 +147,7 @@ fn a_client_that_is_behind_nobody_waits_a_second_for_the_rest_of_a_handshake() {
     let (member, client) = (network.member(1), network.client(2));
     network.send(client, member, b"request");
     let wait = |network: &Network| {
-        network.sockets[&client].connections.handshake_wait(member, network.now)
+        network.sockets[&client].connections.handshake_wait(&role_at(member), network.now)
     };
     network.pass(MILLI * 3 / 2);
     assert_eq!(wait(&network), None, "the member has not answered yet");
@@ -216,7 +219,7 @@ fn a_client_that_has_dialled_a_busy_member_twice_goes_on_with_one_dial() {
     let (member, client) = (network.member(1), network.client(2));
     network.is_cut = true;
     network.send_in_vain(client, member, 570 * MILLI);
-    let late = network.sent.clone();
+    let late: Vec<_> = network.sent.iter().filter(|it| is_initial(&it.bytes)).cloned().collect();
     assert_eq!(late.iter().map(|it| &it.bytes[6..14]).collect::<BTreeSet<_>>().len(), 2);
 
     network.is_cut = false;

@@ -80,18 +80,6 @@ fn frames_that_get_no_answer_are_acknowledged_in_pairs_or_soon() {
 }
 
 #[test]
-fn a_member_may_answer_from_another_address_than_was_dialled() {
-    let mut network = Network::new();
-    let (member, client) = (network.member(1), network.client(2));
-    network.aliases.insert(address(3), member);
-    network.send(client, address(3), b"question");
-    network.pass(30 * MILLI);
-    network.try_send(member, Addressee::Asker(client), b"answer").unwrap();
-    network.pass(30 * MILLI);
-    assert_eq!(network.frames(client), [b"answer"]);
-}
-
-#[test]
 fn heartbeats_overtake_proposals_and_these_overtake_snapshots() {
     let mut network = Network::new();
     let (one, other) = (network.member(1), network.member(2));
@@ -122,9 +110,9 @@ fn small_proposals_hold_up_neither_heartbeats_nor_an_earlier_large_frame() {
     propose(&mut network, 50);
     network.send(one, other, &[2; 20_000]);
     propose(&mut network, 200);
-    let to = Addressee::Member(other);
+    let to = role_at(other);
     network.with(one, |socket, now, output| {
-        socket.connections.send(to, b"heartbeat", None, now, output).unwrap();
+        socket.connections.send(&to, b"heartbeat", None, now, output).unwrap();
     });
     network.pass(2 * SECOND);
     let sizes: Vec<usize> = network.frames(other).iter().map(Vec::len).collect();

@@ -4,19 +4,26 @@ mod crowds;
 mod frames;
 mod keys;
 mod outages;
+mod ways;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::ids::{is_initial, is_packet};
 use super::*;
 use crate::wire::datagram::Datagram;
 use crate::wire::keys::{Access, Key, Keyring, Keys};
 
+const ROLE: Party = Party::Leader(synod_paxos::LeaderId(0));
 const MILLI: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
 fn key(number: u8, access: Access) -> Key {
     Key::new([number; 32], access)
+}
+
+fn role_at(address: SocketAddr) -> Addressee {
+    Addressee::Role(ROLE, [address].into())
 }
 
 fn member_key() -> Key {
@@ -29,12 +36,7 @@ fn writer_key() -> Key {
 
 /// Returns keys of which the first is the own one.
 fn keys(valid: &[Key]) -> Keys {
-    Keys {
-        valid: valid.to_vec(),
-        own: valid.first().copied(),
-        is_required: true,
-        ..Keys::default()
-    }
+    Keys { valid: valid.to_vec(), own: valid.first().copied(), ..Keys::default() }
 }
 
 /// Returns the address of a machine of its own.
@@ -65,7 +67,7 @@ struct Collected {
 }
 
 impl Output for Collected {
-    fn transmit(&mut self, to: SocketAddr, packets: &[u8], each: usize) {
+    fn transmit(&mut self, to: SocketAddr, _: Option<IpAddr>, packets: &[u8], each: usize) {
         self.packets.extend(packets.chunks(each).map(|packet| (to, packet.to_vec())));
     }
 
@@ -93,8 +95,6 @@ struct Network {
     /// True if a socket sees the packets that arrive at the same time as unread, as a busy receiver does.
     is_busy: bool,
     sockets: BTreeMap<SocketAddr, Socket>,
-    /// Further addresses of sockets. Packets to them arrive, but none come from them.
-    aliases: BTreeMap<SocketAddr, SocketAddr>,
     in_flight: BTreeMap<(Instant, usize), Packet>,
     /// All packets that were ever sent.
     sent: Vec<Packet>,
@@ -113,7 +113,6 @@ impl Network {
             deaf: None,
             is_busy: false,
             sockets: BTreeMap::new(),
-            aliases: BTreeMap::new(),
             in_flight: BTreeMap::new(),
             sent: Vec::new(),
             opened: 0,
@@ -160,7 +159,10 @@ impl Network {
         socket.connections.invariants().unwrap();
         socket.events.append(&mut output.events);
         for (to, bytes) in output.packets {
-            assert!(is_packet(&bytes) && bytes.len() <= self.path, "{bytes:?}");
+            assert!(
+                (ids::is_packet(&bytes) || bytes == knocks::KNOCK) && bytes.len() <= self.path,
+                "{bytes:?}"
+            );
             self.inject(Packet { from: at, to, bytes });
         }
         result
@@ -182,12 +184,12 @@ impl Network {
         let ticket = Ticket::default();
         let transit = ticket.watch();
         self.with(from, |socket, now, output| {
-            socket.connections.send(to, frame, Some(ticket), now, output).map(|()| transit)
+            socket.connections.send(&to, frame, Some(ticket), now, output).map(|()| transit)
         })
     }
 
     fn send(&mut self, from: SocketAddr, to: SocketAddr, frame: &[u8]) -> Transit {
-        self.try_send(from, Addressee::Member(to), frame).unwrap()
+        self.try_send(from, role_at(to), frame).unwrap()
     }
 
     fn pass(&mut self, time: Duration) {
@@ -213,11 +215,11 @@ impl Network {
     }
 
     fn deliver(&mut self, packet: &Packet) {
-        let to = *self.aliases.get(&packet.to).unwrap_or(&packet.to);
+        let to = packet.to;
         if self.sockets.contains_key(&to) {
             self.with(to, |Socket { connections, frames, .. }, now, output| {
                 connections.receive(
-                    packet.from,
+                    (packet.from, None),
                     [&packet.bytes[..]].into_iter(),
                     frames,
                     now,

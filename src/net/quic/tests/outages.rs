@@ -39,7 +39,8 @@ fn late_packets_before_a_cut_do_not_delay_the_next_dial() {
     let (member, client) = (network.member(1), network.client(2));
     network.time_to_reach(client, member);
     acknowledge_late(&mut network, client, member, 20 * MILLI);
-    let round_trip = network.sockets[&client].connections.round_trip(member);
+    let round_trip =
+        network.sockets[&client].connections.round_trip(&role_at(member), network.now).unwrap();
     assert!(round_trip > 400 * MILLI, "{round_trip:?}");
 
     let before = network.sent.len();
@@ -132,7 +133,8 @@ fn a_late_handshake_does_not_count_as_a_round_trip() {
     network.is_cut = true;
     network.pass(600 * MILLI);
     assert_eq!(network.count(client, Event::Connected), 1);
-    let round_trip = network.sockets[&client].connections.round_trip(member);
+    let round_trip =
+        network.sockets[&client].connections.round_trip(&role_at(member), network.now).unwrap();
     assert!(round_trip <= 10 * MILLI, "{round_trip:?}");
 }
 
@@ -140,9 +142,9 @@ fn a_late_handshake_does_not_count_as_a_round_trip() {
 fn frames_for_a_peer_that_is_gone_are_bounded_in_bytes_and_in_age() {
     let mut network = Network::new();
     let member = network.member(1);
-    let gone = Addressee::Member(address(2));
+    let gone = role_at(address(2));
     let queued: Vec<Transit> =
-        std::iter::from_fn(|| network.try_send(member, gone, &[0; 60_000]).ok())
+        std::iter::from_fn(|| network.try_send(member, gone.clone(), &[0; 60_000]).ok())
             .take(999)
             .collect();
     assert!((140..160).contains(&queued.len()), "{}", queued.len());
@@ -171,7 +173,7 @@ fn dials_to_peers_that_are_gone_do_not_crowd_out_another_for_ever() {
 }
 
 #[test]
-fn a_peer_that_is_gone_gets_only_eight_packets_a_second() {
+fn a_peer_that_is_gone_gets_only_ten_packets_a_second() {
     let mut network = Network::new();
     let (one, other) = (network.member(1), network.member(2));
     network.time_to_reach(one, other);
@@ -180,8 +182,8 @@ fn a_peer_that_is_gone_gets_only_eight_packets_a_second() {
     let before = network.sent.len();
     network.send_in_vain(one, other, 3 * SECOND);
     let packets = network.sent[before..].iter().filter(|packet| packet.from == one).count();
-    // Each dial has its first packet, two probes, and its close.
-    assert!((12..=24).contains(&packets), "{packets} packets");
+    // Each dial has its first packet, a knock, two probes, and its close.
+    assert!((15..=30).contains(&packets), "{packets} packets");
 }
 
 #[test]
@@ -250,14 +252,16 @@ fn a_connection_that_is_replaced_and_silent_gives_up_its_frames_before_its_next_
 }
 
 #[test]
-fn a_handshake_has_no_jumbo_packets() {
+fn a_handshake_has_the_smallest_packets_and_larger_ones_follow() {
     let mut network = Network { path: MAX_PACKET, ..Network::new() };
     let (one, other) = (network.member(1), network.member(2));
     network.time_to_reach(one, other);
-    let largest = |network: &Network| network.sent.iter().map(|packet| packet.bytes.len()).max();
-    assert_eq!(largest(&network), Some(USUAL_PACKET));
+    let of_handshake = network.sent.iter().filter(|packet| has_long_header(&packet.bytes));
+    assert_eq!(of_handshake.map(|packet| packet.bytes.len()).max(), Some(MIN_PACKET));
+    network.pass(SECOND);
+    let before = network.sent.len();
     network.send(one, other, &[7; 30_000]);
-    assert_eq!(largest(&network), Some(MAX_PACKET));
+    assert_eq!(network.sent[before].bytes.len(), MAX_PACKET);
 }
 
 #[test]
@@ -275,6 +279,9 @@ fn packets_shrink_while_the_path_loses_jumbo_packets() {
         assert_eq!(network.frames(other).len(), seconds);
         network.sent[before..].iter().map(|packet| packet.bytes.len()).max()
     };
-    assert_eq!(largest_in_the_end(USUAL_PACKET, 2), Some(USUAL_PACKET));
+    // The search ends within 20 bytes of the truth.
+    assert!(
+        (USUAL_PACKET - 20..=USUAL_PACKET).contains(&largest_in_the_end(USUAL_PACKET, 2).unwrap())
+    );
     assert_eq!(largest_in_the_end(MAX_PACKET, 65), Some(MAX_PACKET));
 }

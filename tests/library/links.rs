@@ -1,4 +1,4 @@
-//! Tests of clusters whose frames go by QUIC: on slow and on distant links, and while they begin to encrypt.
+//! Tests of clusters whose frames go by QUIC: on slow and on distant links, and with members that cannot be dialled.
 
 use std::time::Duration;
 
@@ -6,28 +6,22 @@ use synod_machine::kv::KvCommand;
 use synod_paxos::Limits;
 
 use super::script::{MILLI, SECOND, Script, members, scenario};
-use crate::client::net::Inbox;
 use crate::membership::party::RoleKind;
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::administrator::Plan;
 use crate::model::simulation::clients::client::Pace;
-use crate::model::simulation::cluster::endpoint::Sent;
-use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::settings::{Settings, Uplink};
 use crate::model::simulation::failure::Failure;
 use crate::model::simulation::mutants::ShellFault;
-use crate::net::quic::FIRST_VERSION;
-use crate::status::{Report, StatusRequest};
-use crate::wire::encode_one;
 
 const VALUE: usize = 32_000;
 
-fn encrypted() -> Settings {
-    Settings { has_keys: true, encrypted_from: Some(0), ..members(3) }
+fn with_quic() -> Settings {
+    Settings { has_keys: true, has_quic: true, ..members(3) }
 }
 
 fn with_uplink(megabits_per_second: u32, queue: Duration) -> Settings {
-    let mut settings = encrypted();
+    let mut settings = with_quic();
     settings.network.uplink = Some(Uplink { megabits_per_second, queue });
     settings
 }
@@ -236,7 +230,7 @@ fn a_new_member_takes_the_log_from_a_link_that_reorders() {
 
 #[test]
 fn the_default_timing_works_at_a_round_trip_of_150_ms() {
-    let mut settings = encrypted();
+    let mut settings = with_quic();
     settings.network.delay = 75 * MILLI;
     let mut cluster = Script::new(settings);
     let primary = cluster.primary();
@@ -254,7 +248,7 @@ fn the_default_timing_works_at_a_round_trip_of_150_ms() {
 
 #[test]
 fn a_member_is_back_soon_after_a_cut_of_seven_seconds() {
-    let mut cluster = Script::new(encrypted());
+    let mut cluster = Script::new(with_quic());
     cluster.elect(0);
     cluster.add_load(20 * MILLI);
     let cut = cluster.isolate(2);
@@ -268,7 +262,7 @@ fn a_member_is_back_soon_after_a_cut_of_seven_seconds() {
 
 #[test]
 fn a_follower_soon_stops_waiting_for_an_acceptor_that_cannot_be_reached() {
-    let mut cluster = Script::new(encrypted());
+    let mut cluster = Script::new(with_quic());
     cluster.elect(0);
     cluster.add_load(20 * MILLI);
     cluster.narrow_link(2, RoleKind::Acceptor, 0);
@@ -287,65 +281,50 @@ fn assert_calm(cluster: &mut Script, elections: usize) {
 }
 
 #[test]
-fn a_rotation_to_encrypted_keys_causes_no_election() {
-    let mut cluster = Script::new(Settings { encrypted_from: Some(1), ..encrypted() });
+fn a_rotation_of_keys_causes_no_election() {
+    let mut cluster = Script::new(with_quic());
     cluster.elect(0);
     let elections = cluster.elections().len();
     cluster.add_load(5 * MILLI);
-    cluster.pass(SECOND);
-    assert_eq!(cluster.statistics.packets, 0);
     for _ in 0..6 {
         cluster.change_keys();
         cluster.pass(SECOND);
     }
-    assert!(cluster.statistics.packets > 1000);
     assert_calm(&mut cluster, elections);
 }
 
 #[test]
-fn members_dial_each_other_once_all_speak_version_8() {
-    let mut cluster = Script::new(Settings { encrypted_from: None, ..encrypted() });
-    cluster.add_load(5 * MILLI);
-    for member in 0..3 {
-        cluster.pass(SECOND);
-        assert_eq!(cluster.statistics.packets, 0, "a member could not be rolled back");
-        cluster.stop(member);
-        cluster.members[member].software.protocol = FIRST_VERSION;
-        cluster.start(member);
+fn a_member_that_only_can_dial_votes_soon_at_each_new_address_and_may_lead() {
+    for has_one_port in [true, false] {
+        let mut cluster = Script::new(Settings { displaced: Some(2), has_one_port, ..with_quic() });
+        cluster.elect(0);
+        cluster.put();
+        cluster.pass(3 * SECOND);
+        cluster.kill(1);
+        for _ in 0..2 {
+            cluster.restart(2);
+            let began = cluster.now();
+            cluster.put();
+            assert!(cluster.now() - began < 500 * MILLI, "{:?}", cluster.now() - began);
+        }
+        cluster.start(1);
+        cluster.pass(3 * SECOND);
+        cluster.elect(2);
+        cluster.put();
+        cluster.finish();
     }
-    cluster.until(|cluster| cluster.statistics.packets > 1000);
-    let version = cluster.members[0].roles[0].me().unwrap().membership().version;
-    assert_eq!(version, FIRST_VERSION);
-    cluster.put();
-    cluster.finish();
 }
 
+/// One answer of a quorum in an election timeout keeps a primary in office, so it must notice that it serves badly.
 #[test]
-fn a_client_sends_only_a_question_until_it_knows_the_version_of_an_older_cluster() {
-    for protocol in [FIRST_VERSION - 1, FIRST_VERSION] {
-        let mut cluster = Script::new(Settings { encrypted_from: None, ..encrypted() });
-        for member in 0..3 {
-            cluster.members[member].software.protocol = protocol;
-            cluster.restart(member);
-        }
-        cluster.pass(3 * SECOND);
-        let socket = cluster.connect(Holder::Reader);
-        let (net, leader) = (socket.net(&cluster.config), cluster.members[0].roles[0].party);
-        let request = encode_one(net.header(leader), &StatusRequest::Versions).unwrap();
-        assert!(net.send(leader, &request));
-        let is_request = |sent: &Sent| sent.bytes.windows(request.len()).any(|it| it == request);
-        assert!(!socket.endpoint.take_sent().iter().any(is_request));
-
-        // The first question is lost, so the request is held back twice.
-        assert!(net.send(leader, &request));
-        let (mut inbox, mut answers) = (Inbox::default(), 0);
-        for _ in 0..20 {
-            cluster.end_client_turn(socket.place, None);
-            cluster.pass(MILLI);
-            socket.clock.set(cluster.now());
-            let frame = net.receive_once(&mut inbox, net.now()).unwrap();
-            answers += frame.map(|it| it.opened().message::<Report>().unwrap()).iter().count();
-        }
-        assert_eq!((answers, net.uses_quic()), (2, protocol == FIRST_VERSION));
+fn writes_go_on_while_the_primary_loses_two_packets_in_five() {
+    let mut cluster = Script::new(with_quic());
+    cluster.elect(0);
+    cluster.links.cut(&[(0, 1), (0, 2), (1, 0), (2, 0)], 40);
+    cluster.pass(5 * SECOND);
+    let began = cluster.now();
+    for _ in 0..50 {
+        cluster.put();
     }
+    assert!(cluster.now() - began < 5 * SECOND, "{:?}", cluster.now() - began);
 }
