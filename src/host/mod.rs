@@ -61,7 +61,9 @@ mod late_heartbeats;
 pub mod neighbour;
 mod outbound;
 mod outbox;
+mod packet_loss;
 pub mod prepared;
+mod reachability;
 pub mod readers;
 mod receive;
 pub mod relays;
@@ -94,7 +96,9 @@ use self::inbound::Inbound;
 use self::keep_alive::{Claim, Signs};
 use self::outbound::{Framing, Outbound};
 use self::outbox::{Input, Outbox};
+use self::packet_loss::PacketLoss;
 use self::prepared::Prepared;
+use self::reachability::Reachability;
 use self::services::Services;
 use self::silence::Silence;
 use self::stop::Stop;
@@ -133,6 +137,8 @@ pub struct Host<A, T, J> {
     silence: Silence,
     underway: Underway,
     wide_clients: WideClients,
+    packet_loss: PacketLoss,
+    reachability: Reachability,
     pub telemetry: Telemetry,
 }
 
@@ -222,6 +228,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             silence: Silence::new(view.membership()),
             underway: Underway::default(),
             wide_clients: WideClients::new(view),
+            packet_loss: PacketLoss::default(),
+            reachability: Reachability::default(),
             telemetry: Telemetry::new(core.actor.election_timeout(), network, view),
             core,
         };
@@ -317,7 +325,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
     fn advance_snapshots(&mut self) -> Result<(), Stop> {
         loop {
-            self.services.poll_snapshots(self.core.view(), &mut self.outbox)?;
+            let view = self.core.view();
+            let has_bad_links = self.packet_loss.poll(|to| self.outbound.packets(to), view)
+                || self.reachability.is_unreachable(view.now);
+            self.services.poll_snapshots(has_bad_links, view, &mut self.outbox)?;
             if !self.step_submitted() {
                 return Ok(());
             }

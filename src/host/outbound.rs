@@ -20,10 +20,11 @@ use super::wide_clients::WideClients;
 use crate::env::counters::Counters;
 use crate::membership::party::{Party, channel_of, on_channel};
 use crate::net::local::{self, RoleEnd};
-use crate::net::quic::Ticket;
+use crate::net::quic::{Packets, Ticket};
 use crate::net::udp::{Network, Transport};
 use crate::storage::journal::{Journal, JournalStats};
 use crate::wire::datagram::Datagram;
+use crate::wire::gossip::GossipMessage;
 use crate::wire::{Frame, Framed, Header, Width, WireError, encode_one};
 
 /// How long the socket's statistics are cached. On a machine with many sockets, reading them takes milliseconds.
@@ -145,10 +146,14 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
                     encode_one(self.header(*role, framing, view), handshake)
                 }
                 // Gossip names no receiver in its header, because the sender may not know the receiver's id.
-                Parcel::Gossip(gossip) => encode_one(
-                    Header { incarnation, channel, ..view.me.header(Party::Client, 0) },
-                    gossip,
-                ),
+                Parcel::Gossip(gossip) => {
+                    let header =
+                        Header { incarnation, channel, ..view.me.header(Party::Client, 0) };
+                    // A trial goes to an address that the role does not have yet.
+                    let role = Some(to).filter(|to| view.has_role(Party::of(*to)));
+                    let is_at_address = role.and_then(|role| self.transport.is_at_address(role));
+                    encode_one(header, &GossipMessage { is_at_address, ..gossip.clone() })
+                }
                 // A notice (an error reply) goes to senders outside the cluster. Leave the cluster's id out of its
                 // header, or they could use the id to forge messages of members.
                 Parcel::Notice(to, notice) => {
@@ -283,6 +288,11 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
     /// See [`Transport::round_trip`].
     pub(super) fn round_trip(&self, to: Id) -> Option<Duration> {
         self.transport.round_trip(to)
+    }
+
+    /// See [`Transport::packets`].
+    pub(super) fn packets(&self, to: Id) -> Option<Packets> {
+        self.transport.packets(to)
     }
 
     /// See [`Transport::on_call`].

@@ -80,6 +80,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             self.adopt(gossip.news(self.core.me.membership()))?;
         }
         let view = self.core.view();
+        if let Some(is_reached) = gossip.is_at_address {
+            self.reachability.on_report(from, is_reached, view);
+        }
         let out = &mut self.outbox;
         self.services.on_gossip(origin, from, gossip, &self.silence, view, out);
         Ok(())

@@ -238,10 +238,15 @@ impl Services {
 
     /// Continues to write and to fetch snapshots. If this call queues an input for the Paxos actor, the host must
     /// deliver the input and then call again.
-    pub(super) fn poll_snapshots(&mut self, view: View<'_>, out: &mut Outbox) -> Result<(), Stop> {
+    pub(super) fn poll_snapshots(
+        &mut self,
+        has_bad_links: bool,
+        view: View<'_>,
+        out: &mut Outbox,
+    ) -> Result<(), Stop> {
         let soundness = self.soundness();
         let Some(leader) = &mut self.leader else { return Ok(()) };
-        leader.handover.poll(|| leader.snapshots.trouble().is_some(), view, out);
+        leader.handover.poll(has_bad_links, || leader.snapshots.trouble().is_some(), view, out);
         leader.snapshots.poll(soundness, view, out)
     }
 

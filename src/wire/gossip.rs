@@ -41,6 +41,9 @@ pub struct GossipMessage {
     pub successor: Option<LeaderId>,
     /// For tools: the end of a leader's log.
     pub end: Option<Instance>,
+    /// Whether the sender reaches the addressee at its address, and not only on the connection that the addressee has opened
+    /// from another one. It is `None` in an answer, and if the sender cannot tell yet.
+    pub is_at_address: Option<bool>,
 }
 
 impl GossipMessage {

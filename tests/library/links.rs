@@ -10,7 +10,8 @@ use crate::membership::party::RoleKind;
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::administrator::Plan;
 use crate::model::simulation::clients::client::Pace;
-use crate::model::simulation::cluster::settings::{Settings, Uplink};
+use crate::model::simulation::cluster::links::Noise;
+use crate::model::simulation::cluster::settings::{Settings, Timing, Uplink};
 use crate::model::simulation::failure::Failure;
 use crate::model::simulation::mutants::ShellFault;
 
@@ -121,12 +122,20 @@ fn large_replies_to_many_clients_cross_a_slow_link_once() {
             let client = cluster.add_client(Pace::default());
             cluster.world.clients.own[client].given.extend(vec![get.clone(); GETS]);
         }
-        let took = cluster.until(|cluster| cluster.done().count() == 1 + CLIENTS * GETS);
-        uplink.time_for(CLIENTS * GETS * VALUE).div_duration_f64(took)
+        let began = cluster.now();
+        while cluster.done().count() < 1 + CLIENTS * GETS {
+            cluster.try_pass(MILLI)?;
+        }
+        Ok::<_, Failure>(
+            uplink.time_for(CLIENTS * GETS * VALUE).div_duration_f64(cluster.now() - began),
+        )
     };
-    let own = use_of_link(Options::default());
-    let with_repeats = use_of_link(Options::default().with_fault(ShellFault::RepeatsUnderway));
-    assert!(own > 0.8 && with_repeats < 0.5, "{own}, and {with_repeats} with repetitions");
+    let own = use_of_link(Options::default()).unwrap();
+    assert!(own > 0.8, "{own}");
+    match use_of_link(Options::default().with_fault(ShellFault::RepeatsUnderway)) {
+        Ok(with_repeats) => assert!(with_repeats < 0.5, "{with_repeats}"),
+        Err(failure) => assert!(failure.what.contains("has waited"), "{failure:?}"),
+    }
 }
 
 #[test]
@@ -294,7 +303,7 @@ fn a_rotation_of_keys_causes_no_election() {
 }
 
 #[test]
-fn a_member_that_only_can_dial_votes_soon_at_each_new_address_and_may_lead() {
+fn a_member_that_only_can_dial_votes_soon_at_each_new_address_and_does_not_stay_primary() {
     for has_one_port in [true, false] {
         let mut cluster = Script::new(Settings { displaced: Some(2), has_one_port, ..with_quic() });
         cluster.elect(0);
@@ -309,22 +318,41 @@ fn a_member_that_only_can_dial_votes_soon_at_each_new_address_and_may_lead() {
         }
         cluster.start(1);
         cluster.pass(3 * SECOND);
-        cluster.elect(2);
+        for _ in 0..8 {
+            let primary = cluster.primary();
+            cluster.restart(primary);
+            cluster.pass(2 * SECOND);
+            assert_ne!(cluster.primary(), 2);
+        }
+        assert!(
+            cluster.elections().iter().any(|(_, ballot)| ballot.leader.0 == 2),
+            "it was never elected"
+        );
         cluster.put();
         cluster.finish();
     }
 }
 
-/// One answer of a quorum in an election timeout keeps a primary in office, so it must notice that it serves badly.
 #[test]
-fn writes_go_on_while_the_primary_loses_two_packets_in_five() {
-    let mut cluster = Script::new(with_quic());
-    cluster.elect(0);
-    cluster.links.cut(&[(0, 1), (0, 2), (1, 0), (2, 0)], 40);
-    cluster.pass(5 * SECOND);
-    let began = cluster.now();
-    for _ in 0..50 {
-        cluster.put();
+fn a_primary_hands_over_if_it_loses_two_packets_in_five_and_not_for_one_bad_link() {
+    for (links, stays) in [(&[(0, 1), (0, 2)][..], false), (&[(0, 1)], true)] {
+        let mut cluster = Script::new(Settings { timing: Timing::Tolerant, ..with_quic() });
+        cluster.elect(0);
+        cluster.add_load(10 * MILLI);
+        cluster.links.cut(links, 40);
+        cluster.pass(9 * SECOND);
+        assert_eq!(cluster.primary() == 0, stays);
     }
-    assert!(cluster.now() - began < 5 * SECOND, "{:?}", cluster.now() - began);
+}
+
+#[test]
+fn members_stop_handing_over_if_all_links_are_bad() {
+    let mut cluster = Script::new(Settings { timing: Timing::Tolerant, ..with_quic() });
+    cluster.elect(0);
+    cluster.links.noise = Noise { lost: 330, ..Noise::default() };
+    cluster.pass(60 * SECOND);
+    let elections = cluster.elections().len();
+    assert!(elections > 1);
+    cluster.pass(30 * SECOND);
+    assert_eq!(cluster.elections().len(), elections);
 }

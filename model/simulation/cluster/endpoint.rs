@@ -24,7 +24,7 @@ use crate::membership::Membership;
 use crate::membership::party::{Party, without_channel};
 use crate::model::simulation::mutants::ShellFault;
 use crate::net::pump::Received;
-use crate::net::quic::{self, Addressee, Quic, Ticket, Ways};
+use crate::net::quic::{self, Addressee, Packets, Quic, Ticket, Ways};
 use crate::net::udp::{self, Transport};
 use crate::storage::snapshots::Transfer;
 use crate::wire::datagram::Datagram;
@@ -439,6 +439,14 @@ impl Transport for Endpoint {
         Some(
             self.quic().round_trip(&self.addressee(to).ok()?, self.instant(self.0.clock.elapsed())),
         )
+    }
+
+    fn packets(&self, to: Id) -> Option<Packets> {
+        self.quic().packets(&self.addressee(to).ok()?, self.instant(self.0.clock.elapsed()))
+    }
+
+    fn is_at_address(&self, to: Id) -> Option<bool> {
+        self.quic().is_at_address(&self.addressee(to).ok()?, self.instant(self.0.clock.elapsed()))
     }
 
     fn on_call(&self, role: Party, from: SocketAddr) {

@@ -57,6 +57,13 @@ pub enum Addressee {
     Asker(SocketAddr),
 }
 
+/// How many packets a connection has sent, and how many of these are known to be lost.
+#[derive(Clone, Copy, Debug)]
+pub struct Packets {
+    pub sent: u64,
+    pub lost: u64,
+}
+
 /// What has happened with a peer, apart from its frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
@@ -108,6 +115,16 @@ impl Quic {
     pub fn round_trip(&self, to: &Addressee, now: Instant) -> Duration {
         let measured = self.if_started(|connections| connections.round_trip(to, now));
         measured.flatten().unwrap_or(config::INITIAL_ROUND_TRIP)
+    }
+
+    /// Returns the counts of the connection to a peer; `None` if none works.
+    pub fn packets(&self, to: &Addressee, now: Instant) -> Option<Packets> {
+        self.if_started(|connections| connections.packets(to, now))?
+    }
+
+    /// See [`Connections::is_at_address`].
+    pub fn is_at_address(&self, to: &Addressee, now: Instant) -> Option<bool> {
+        self.if_started(|connections| connections.is_at_address(to, now))?
     }
 
     /// Works with the connections, which no other thread can use meanwhile. The first call sets them up. `work` gets the

@@ -25,7 +25,7 @@ use self::traffic::Traffic;
 use super::floods::Floods;
 use super::local::{self, LocalLink};
 use super::pump::{Received, Source};
-use super::quic::{self, Addressee, MIN_PACKET, Quic, Ticket, USUAL_PACKET};
+use super::quic::{self, Addressee, MIN_PACKET, Packets, Quic, Ticket, USUAL_PACKET};
 use crate::env::counters::Counter;
 use crate::env::{Clock, Random, SystemClock, SystemRandom};
 use crate::membership::party::Party;
@@ -263,6 +263,16 @@ pub trait Transport: Send + 'static {
         None
     }
 
+    /// See [`Quic::packets`].
+    fn packets(&self, _to: Id) -> Option<Packets> {
+        None
+    }
+
+    /// See [`Quic::is_at_address`].
+    fn is_at_address(&self, _to: Id) -> Option<bool> {
+        None
+    }
+
     /// Records that a role has called from this address. It can be reached there if it is silent at its own.
     fn on_call(&self, _role: Party, _from: SocketAddr) {}
 
@@ -286,6 +296,14 @@ impl Transport for Arc<Udp> {
 
     fn round_trip(&self, to: Id) -> Option<Duration> {
         Some(self.quic.round_trip(&self.addressee(to).ok()?, SystemClock.now()))
+    }
+
+    fn packets(&self, to: Id) -> Option<Packets> {
+        self.quic.packets(&self.addressee(to).ok()?, SystemClock.now())
+    }
+
+    fn is_at_address(&self, to: Id) -> Option<bool> {
+        self.quic.is_at_address(&self.addressee(to).ok()?, SystemClock.now())
     }
 
     fn on_call(&self, role: Party, from: SocketAddr) {

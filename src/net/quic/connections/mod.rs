@@ -38,7 +38,7 @@ use super::ids::ConnectionIds;
 use super::initials::Initials;
 use super::knocks::Knocks;
 use super::queue::{Lane, MAX_WAIT, SendQueue, Ticket, Waiting};
-use super::{Addressee, Output};
+use super::{Addressee, Output, Packets};
 use crate::env::earlier;
 use crate::membership::party::Party;
 use crate::wire::datagram::Datagram;
@@ -162,6 +162,12 @@ impl Connections {
         };
         let (_, connection) = self.current(self.best_way(peer, now).or_else(first_way)?)?;
         Some(connection.quic.rtt())
+    }
+
+    pub(super) fn packets(&self, peer: &Addressee, now: Instant) -> Option<Packets> {
+        let (_, connection) = self.current(self.best_way(peer, now)?)?;
+        let path = connection.quic.stats().path;
+        Some(Packets { sent: path.sent_packets, lost: path.lost_packets })
     }
 
     /// Queues a frame, and sends what congestion control allows. Fails like a full socket if too many frames wait.

@@ -11,8 +11,8 @@ use std::time::Instant;
 
 use super::Connections;
 use crate::membership::party::Party;
-use crate::net::quic::connection::Connection;
-use crate::net::quic::{Addressee, Output, Ways};
+use crate::net::quic::connection::{Connection, DIAL_INTERVAL};
+use crate::net::quic::{Addressee, Event, Output, Ways};
 use crate::wire::keys::Access;
 
 /// Where a role has called from.
@@ -57,6 +57,16 @@ impl Connections {
         // A connection to a role's former address takes half a second to count as silent.
         let proven = working.find(|it| call.is_none_or(|call| it.heard_at > call.began));
         proven.or(call).map(Connection::peer)
+    }
+
+    /// Returns whether a role is reached where it is expected; `None` if it is not reached at all, or if a dial may still
+    /// be on its way.
+    pub fn is_at_address(&self, to: &Addressee, now: Instant) -> Option<bool> {
+        let Addressee::Role(_, expected) = to else { return None };
+        let best = self.best_way(to, now)?;
+        let is_expected = expected.contains(&best);
+        (is_expected || now >= self.working(best, now)?.began + DIAL_INTERVAL)
+            .then_some(is_expected)
     }
 
     /// Dials what is needed to reach a peer, and returns the addresses for which its next frame must wait.
@@ -117,6 +127,7 @@ impl Connections {
             }
             if let Some((silent, _)) = self.current(way) {
                 self.drop_connection(silent, "the peer is reached at another address", now, output);
+                output.report(way, Event::Unanswered);
             }
             // Another role may get that address.
             if former == Some(way)
