@@ -216,7 +216,13 @@ fn list(args: &ListArgs) -> Exit {
     let members = MemberList::ask(&config, Duration::from_secs_f64(args.timeout))
         .map_err(fail_by(Verdict::NotDone))?;
     match (args.file, args.json) {
-        (true, _) => say(members.config.to_toml().trim_end()),
+        (true, _) => {
+            let mut config = members.config.clone();
+            if config.settings.keys.written.take().is_some() {
+                say("# Copy the secret line `key` from the earlier file.");
+            }
+            say(config.to_toml().trim_end())
+        }
         (_, true) => json_of_members(&members),
         _ => show(&members, &config),
     }

@@ -60,13 +60,15 @@ impl ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// The text of a file with this configuration. The secret `key`, quorums by name, and timers that only programs
-    /// can set are left out.
+    /// The text of a file with this configuration. It has the secret `key`, if the configuration has one. Quorums by
+    /// name, and timers that only programs can set, are left out.
     pub fn to_toml(&self) -> String {
         let ClusterConfig { cluster, id, machine, .. } = self;
         let mut lines =
             vec![format!("cluster = {}\nid = \"{id}\"\nmachine = \"{machine}\"", quoted(cluster))];
         lines.extend(self.begins.map(|state| format!("begins = \"{state}\"")));
+        let secret = self.settings.keys.written.map(|key| blake3::Hash::from(key.secret));
+        lines.extend(secret.map(|secret| format!("key = \"{secret}\"")));
         let keys = self.settings.keys.for_file();
         lines.extend(keys.map(|path| format!("key_file = {}", quoted(path.display()))));
         let founders = self.founders();

@@ -247,6 +247,13 @@ fn members_that_cannot_reach_one_another_are_refused() {
 /// If all members are on one machine, datagrams have the maximum size of the loopback interface. Otherwise a datagram
 /// fits into an Ethernet frame.
 #[test]
+fn the_text_of_a_sample_keeps_its_key() {
+    let sample = ClusterConfig::sample("keyed", 1, 7101).unwrap();
+    let key = sample.lines().find(|line| line.starts_with("key = ")).unwrap();
+    assert!(parse(&sample).unwrap().to_toml().contains(key));
+}
+
+#[test]
 fn the_length_of_datagrams_depends_on_where_the_members_are() {
     let path = |text: &str| parse(text).unwrap().max_packet();
     let local = ClusterConfig::sample("local", 3, 7101).unwrap();
