@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
+use synod_machine::UNNAMED;
 use synod_paxos::AnyStateMachine;
 
 use crate::config::ClusterConfig;
@@ -182,13 +183,12 @@ fn exchange(cluster: &Cluster, number: usize) -> bool {
     true
 }
 
-/// Returns true if the files of a member have the name of its state machine, because the member has taken part.
+/// Returns true if the files of a member have the name of its state machine, because the member has taken part. Two
+/// machines without a name cannot be told apart.
 fn has_named_machine(member: &Member) -> bool {
-    member.disks().any(|disk| {
-        disk.files()
-            .get("peers")
-            .is_some_and(|peers| String::from_utf8_lossy(peers).contains("\nmachine "))
-    })
+    let is_name = |line: &str| line.strip_prefix("machine ").is_some_and(|name| name != UNNAMED);
+    let mut files = member.disks().filter_map(|disk| disk.files().remove("peers"));
+    files.any(|peers| String::from_utf8_lossy(&peers).lines().any(is_name))
 }
 
 /// Damages a segment or an identity file on a disk. Returns false if it has no such file.
