@@ -116,6 +116,11 @@ fn from_pem(text: &str, wanted: Kind) -> Result<Vec<Object>, String> {
         };
         objects.push(Object { kind, der });
     }
+    // The parser takes the stump of a marker for a comment.
+    let is_stump = |line: &str| line.starts_with("-----") && "-----BEGIN".starts_with(line);
+    if text.lines().next_back().is_some_and(is_stump) {
+        return Err(format!("part {} is cut short", parts + 1));
+    }
     // `openssl ecparam -genkey` writes the parameters before the key.
     let marked = |marker: &str| {
         text.matches(&format!("-----{marker}")).count()

@@ -149,6 +149,7 @@ fn a_file_with_a_part_that_cannot_be_read_is_refused() {
     let folder = Folder::new(&[&root]);
     for (second, words) in [
         (list[..list.len() / 2].into(), "cut short"),
+        (list[..9].into(), "part 2 is cut short"),
         (list[..12].into(), "part 2"),
         (list[9..].into(), "only 1 of its 2 parts"),
         (format!("# {list}").into_bytes(), "only 1 of its 2 parts"),
