@@ -46,6 +46,13 @@ def narrow_link(cluster: Watched, roles: list[int]) -> None:
     cluster.begin("load --clients 4 --value 30000 --rate 4 --keys 1 --timeout 3600")
 
 
+def starve_proposals(cluster: Watched) -> None:
+    """Lets heartbeats pass to all acceptors, while one proposal takes many seconds."""
+    cluster.light_load.kill()
+    cluster.drop([1, 3, 5], above=300, only="limit rate over 4 kbytes/second")
+    cluster.begin("load --clients 1 --keys 1 --value 30000 --commands 100000 --timeout 3600")
+
+
 def fill_store(cluster: Watched) -> None:
     cluster.begin("load --value 1000 --commands 2000")
 
@@ -121,6 +128,7 @@ FAULTS = {
     "all-down": Fault("SynodNoQuorum", lambda cluster: cluster.kill(*MEMBERS)),
     "no-snapshot": Fault("SynodNoQuorum", lose_all_snapshots, "no leader sends a snapshot of it"),
     "narrow-quorum": Fault("SynodNoQuorum", lambda cluster: narrow_link(cluster, [1, 3, 5]), "the quorum is lost"),
+    "undecided": Fault("SynodRefusesWrites", starve_proposals, "has got no proposal decided"),
     "store-full": Fault("SynodRefusesWrites", fill_store, "the store has reached its limit"),
     "log-full": Fault("SynodRefusesWrites", hang_snapshots, "until its snapshot is on disk", of_application=True),
     "old-version": Fault(
