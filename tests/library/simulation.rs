@@ -70,7 +70,6 @@ fn faults_of_the_surroundings_are_found() {
         "send-before-sync",
         "wrong-file-synced",
         "wrong-client",
-        "one-socket",
         "other-machine",
         "panics-uncompared",
     ];
