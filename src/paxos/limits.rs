@@ -87,7 +87,7 @@ pub struct Capacities {
     /// The maximum number of votes that an acceptor examines at each heartbeat, to find the instances that it has
     /// missed.
     pub scanned_votes: usize,
-    /// The maximum number of decided instances that an acceptor [audits](super::audit) at a heartbeat.
+    /// The maximum number of decided instances that an acceptor audits at a heartbeat.
     pub audited_instances: u64,
 }
 

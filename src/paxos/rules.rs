@@ -359,7 +359,7 @@ pub const PAXOS: Rules = Rules {
 /// The runtime runs only nodes of type [`Paxos`], so no configuration, argument or environment
 /// variable can select other rules.
 pub trait Rulebook: Clone + Send + Sync + 'static {
-    /// Whether all states satisfy the [invariants](super::invariants) under these rules.
+    /// Whether all states satisfy the invariants under these rules.
     const IS_SOUND: bool = false;
 
     fn rules(&self) -> &Rules;

@@ -92,7 +92,7 @@ pub enum Switch {
     Blocks,
     /// A leader leads and campaigns only while it [hears a quorum](super::leader::contact).
     QuorumChecks,
-    /// Acceptors [correct](super::audit) their votes for proposals that have lost, and followers
+    /// Acceptors correct their votes for proposals that have lost, and followers
     /// repeat which snapshots they have, and make those that the primary asks for. This needs
     /// [`AcceptorRepair`](Switch::AcceptorRepair).
     Audits,
