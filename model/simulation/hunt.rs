@@ -109,6 +109,7 @@ fn fault_may_matter(fault: ShellFault, scenario: &Scenario) -> bool {
         ShellFault::FolderNotSynced => scenario.has(|fault| matches!(fault, Fault::Power(_))),
         ShellFault::PanicsUncompared => scenario.has(|fault| matches!(fault, Fault::Panics(_))),
         ShellFault::FailureUntold => scenario.has(|fault| matches!(fault, Fault::NoSnapshots(_))),
+        ShellFault::UnboundedQueue => scenario.cluster.queue < 512,
         ShellFault::ConstantPatience => scenario.cluster.slowest_sync() > SLOW_SYNC,
         ShellFault::UnboundedSteps | ShellFault::NoKeepAlive => {
             scenario.cluster.slowest_apply() >= SLICE

@@ -69,8 +69,7 @@ pub(super) fn draw(random: &mut Rng, theme: Theme, changes_members: bool) -> Set
     }
     settings.segment = draw_segment(random, settings.slowest_sync());
     if settings.past == 0 && one_in(random, 8) {
-        // The queue has room for all parts of several large frames.
-        settings.queue = magnitude(random, 1024, QUEUE as u64) as usize;
+        settings.queue = magnitude(random, 256, QUEUE as u64) as usize;
     }
     settings
 }
