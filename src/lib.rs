@@ -129,7 +129,7 @@ pub use self::{
     config::{Address, ClusterConfig, ConfigError, MemberConfig},
     env::counters::{Counters, Counts},
     host::error::HostError,
-    host::reporter::{Metric, MetricError, Reporter},
+    host::telemetry::reporter::{Metric, MetricError, Reporter},
     member::events::{Event, Events},
     member::metrics::{MetricSample, MetricsReader},
     member::reader::{Look, LookError, Reader, Seen},

@@ -62,7 +62,7 @@ pub enum Report {
     SlowDisk,
 }
 
-/// See [`backlog`](crate::host::backlog).
+/// See [`backlog`](crate::host::clients::backlog).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BacklogReport {
     /// The first instance that the follower has not applied.

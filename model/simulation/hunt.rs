@@ -12,7 +12,7 @@ use super::faults::fault::Fault;
 use super::mutants::ShellFault;
 use super::scenario::{Scenario, Theme};
 use super::{Options, Simulator};
-use crate::host::time_slice::SLICE;
+use crate::host::liveness::time_slice::SLICE;
 use crate::model::lab::chaos::plan::Mistake;
 
 /// Mutants that make no difference as long as no leader makes a snapshot.

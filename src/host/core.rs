@@ -14,13 +14,13 @@ use stateright::actor::{Id, Out};
 use synod_paxos::{Message, State, Storage, Timer};
 
 use super::actor::HostedActor;
+use super::clients::repeated_reads::RepeatedReads;
 use super::invariants::Saved;
-use super::keep_alive::KeepAlive;
-use super::lag::Lag;
+use super::liveness::keep_alive::KeepAlive;
+use super::liveness::time_slice::TimeSlice;
+use super::machine::lag::Lag;
 use super::outbox::{Effect, Input, Outbox};
-use super::repeated_reads::RepeatedReads;
 use super::stop::Stop;
-use super::time_slice::TimeSlice;
 use super::view::View;
 use crate::env::Environment;
 use crate::storage::disk_machine::OnDisk;

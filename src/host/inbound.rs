@@ -14,7 +14,7 @@ use ahash::AHashMap;
 use stateright::actor::Id;
 use synod_paxos::{CommandRef, Invariants, Message, holds};
 
-use super::handshake::Handshake;
+use super::membership::handshake::Handshake;
 use super::outbox::{Origin, Outbox, Parcel};
 use super::view::View;
 use crate::env::buggify::{Limit, Site};

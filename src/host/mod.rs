@@ -30,8 +30,8 @@
 //! | [send pieces](Host::send_pieces) | A leader reads a few pieces of the snapshot files that others fetch. | |
 //! | [poll peers](Host::poll_peers) | The services send their periodic questions and announcements. | Nothing may stay in the outbox, because it would not trigger another turn. |
 //!
-//! The state machine gets a [slice of time](time_slice) in each turn. While a single command or a slow disk blocks a turn,
-//! another thread, the [keep-alive](keep_alive), tells the peers that the role is still alive.
+//! The state machine gets a [slice of time](liveness::time_slice) in each turn. While a single command or a slow disk blocks a turn,
+//! another thread, the [keep-alive](liveness::keep_alive), tells the peers that the role is still alive.
 //!
 //! **Architecture invariant: save, then send, then set timers.** [`Host::commit`] sends a message only after all records
 //! that the actor has produced so far are durable. If the journal fails, the host stops before it sends anything.
@@ -40,48 +40,27 @@
 //! So a leader with a slow disk first hears the heartbeats that have arrived, and does not campaign needlessly.
 
 pub mod actor;
-pub mod admission;
-pub mod backlog;
-mod campaigns;
 pub mod catch_up;
 pub mod clients;
 mod core;
-pub mod digests;
-pub mod disk_latency;
-pub mod divergence;
 pub mod error;
-pub mod gossip;
-pub mod handover;
-pub mod handshake;
 mod inbound;
 mod invariants;
-pub mod keep_alive;
-mod lag;
-mod late_heartbeats;
-pub mod neighbour;
+pub mod liveness;
+pub mod machine;
+pub mod membership;
 mod outbound;
 mod outbox;
-mod packet_loss;
+pub mod peers;
 pub mod prepared;
-mod reachability;
-pub mod readers;
 mod receive;
-pub mod relays;
-mod repeated_reads;
 pub mod replication;
-pub mod reporter;
 mod services;
-mod silence;
-pub mod snapshots;
 mod status;
 pub mod stop;
-pub mod submitter;
 pub mod telemetry;
-pub mod time_slice;
-mod timers;
 mod underway;
 mod view;
-mod wide_clients;
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -90,21 +69,21 @@ use std::time::{Duration, Instant};
 use synod_paxos::{Invariants, State, Timer};
 
 use self::actor::HostedActor;
+use self::clients::wide_clients::WideClients;
 use self::core::Core;
-use self::disk_latency::DiskLatency;
 use self::inbound::Inbound;
-use self::keep_alive::{Claim, Signs};
+use self::liveness::disk_latency::DiskLatency;
+use self::liveness::keep_alive::{Claim, Signs};
+use self::liveness::packet_loss::PacketLoss;
+use self::liveness::reachability::Reachability;
+use self::liveness::silence::Silence;
 use self::outbound::{Framing, Outbound};
 use self::outbox::{Input, Outbox};
-use self::packet_loss::PacketLoss;
 use self::prepared::Prepared;
-use self::reachability::Reachability;
 use self::services::Services;
-use self::silence::Silence;
 use self::stop::Stop;
 use self::telemetry::Telemetry;
 use self::underway::Underway;
-use self::wide_clients::WideClients;
 use crate::env::counters::Counters;
 use crate::env::panics::holding_panics;
 use crate::env::{Environment, earlier};

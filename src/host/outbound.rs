@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use stateright::actor::Id;
 use synod_paxos::{Invariants, Timer};
 
-use super::disk_latency::DiskLatency;
-use super::neighbour::Neighbour;
+use super::clients::wide_clients::WideClients;
+use super::liveness::disk_latency::DiskLatency;
+use super::liveness::timers::Timers;
 use super::outbox::{Origin, Outbox, Parcel, To};
+use super::peers::neighbour::Neighbour;
 use super::stop::Stop;
-use super::timers::Timers;
 use super::underway::{NetworkDelay, Underway};
 use super::view::View;
-use super::wide_clients::WideClients;
 use crate::env::counters::Counters;
 use crate::membership::party::{Party, channel_of, on_channel};
 use crate::net::local::{self, RoleEnd};

@@ -15,7 +15,7 @@ use synod_paxos::{
     Command, CommandRef, Instance, Invariants, Message, Record, Storage, Timer, holds,
 };
 
-use super::handshake::Handshake;
+use super::membership::handshake::Handshake;
 use super::view::View;
 use crate::env::buggify::{Limit, Site};
 use crate::env::counters::Counters;

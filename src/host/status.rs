@@ -8,7 +8,7 @@ use synod_paxos::{Ballot, Stance};
 
 use super::Host;
 use super::actor::HostedActor;
-use super::keep_alive::LastStatus;
+use super::liveness::keep_alive::LastStatus;
 use super::outbox::Parcel;
 use crate::net::udp::Transport;
 use crate::status::{Noticed, Report, RoleFinding, RoleStatus, Status, StatusRequest, Versions};

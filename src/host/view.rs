@@ -8,7 +8,7 @@ use std::time::Instant;
 use stateright::actor::Id;
 use synod_paxos::{Instance, Setup, Stance, State, leader};
 
-use super::lag::Lag;
+use super::machine::lag::Lag;
 use crate::env::Environment;
 use crate::env::buggify::Limit;
 use crate::membership::Membership;

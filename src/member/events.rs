@@ -9,7 +9,7 @@ use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
 use crate::config::ClusterConfig;
 use crate::config::resolver::Resolver;
 use crate::env::bell::Bell;
-use crate::host::gossip::Observer;
+use crate::host::membership::gossip::Observer;
 use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::system::files::free_bytes;

@@ -15,7 +15,7 @@ use thiserror::Error;
 
 use crate::env::threads::waker;
 use crate::env::{Environment, LONGEST};
-use crate::host::readers::{Desk, Failure, Order, Wanted};
+use crate::host::machine::readers::{Desk, Failure, Order, Wanted};
 use crate::storage::disk_machine::Place;
 
 /// Looks at the state machine of a [`Member`](crate::Member), at any member that has a leader.

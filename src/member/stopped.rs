@@ -11,7 +11,7 @@ use super::MemberError;
 use crate::config::{BEGINS, ClusterConfig};
 use crate::env::Environment;
 use crate::env::folder::Folder;
-use crate::host::divergence::Divergence;
+use crate::host::machine::divergence::Divergence;
 use crate::membership::Membership;
 use crate::membership::identity::ClusterIdentity;
 use crate::membership::party::{ROLE_KINDS, RoleKind};

@@ -140,7 +140,7 @@ pub struct Header {
     pub to: Party,
     /// Tells apart the clients that share a socket: see [`local`](crate::net::local). An answer repeats it.
     pub channel: u16,
-    /// The low bits of the name of the sender's incarnation; see [`handshake`](crate::host::admission).
+    /// The low bits of the name of the sender's incarnation; see [`handshake`](crate::host::membership::admission).
     pub incarnation: u32,
     /// The entry count of the sender's journal, which is the number of entries ever written to it. Records become
     /// durable before messages are sent, so a journal of this entry count contains all records on which the messages in

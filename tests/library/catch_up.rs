@@ -11,8 +11,8 @@ use synod_paxos::{
 use super::hosts::{follower_with, setup};
 use super::peers::Peers;
 use crate::fixtures::common::{environment, identity_of};
+use crate::host::machine::readers::{Desk, Readers, Wanted};
 use crate::host::prepared::Prepared;
-use crate::host::readers::{Desk, Readers, Wanted};
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::storage::journal::MemoryJournal;

@@ -19,7 +19,7 @@ use synod_paxos::{Message, Record, StateMachine};
 use crate::config::ClusterConfig;
 use crate::env::folder::{Folder, Helper, Maker, Medium};
 use crate::fixtures::samples::{Samples, encoded, identity, samples};
-use crate::host::handshake::Handshake;
+use crate::host::membership::handshake::Handshake;
 use crate::membership::Membership;
 use crate::membership::identity::ClusterIdentity;
 use crate::model::simulation::cluster::disk::Disk;

@@ -12,7 +12,7 @@ use synod_paxos::{Command, Message};
 use super::script::{MILLI, NO_SNAPSHOTS, SECOND, Script, members, three_with};
 use crate::fixtures::common::first_request;
 use crate::fixtures::machines::salted;
-use crate::host::readers::{Failure, Wanted};
+use crate::host::machine::readers::{Failure, Wanted};
 use crate::model::simulation::cluster::machines::Program;
 use crate::model::simulation::cluster::settings::{Machine, Settings, Uplink};
 use crate::status::{Report, RoleFinding};

@@ -28,11 +28,11 @@ use crate::fixtures::common::{
     Temporary, environment, first_request, identity_of, new_journal, open as open_journal,
 };
 use crate::host::actor::HostedActor;
-use crate::host::admission::{Admission, OpenedJournal};
 use crate::host::error::HostError;
-use crate::host::handshake::Handshake;
+use crate::host::machine::snapshots::Snapshots;
+use crate::host::membership::admission::{Admission, OpenedJournal};
+use crate::host::membership::handshake::Handshake;
 use crate::host::prepared::Prepared;
-use crate::host::snapshots::Snapshots;
 use crate::host::stop::Stop;
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::environment::{Disks, Seeded, VirtualClock};

@@ -14,7 +14,7 @@ use synod_paxos::{Answer, AnyStateMachine, Ballot, Limits, StateMachine, accepto
 use crate::client::net::Link as _;
 use crate::env::Clock;
 use crate::env::folder::Folder;
-use crate::host::readers::{Order, Wanted};
+use crate::host::machine::readers::{Order, Wanted};
 use crate::membership::party::{Party, RoleKind};
 use crate::model::lab::chaos::verdict::{Exchange, Told};
 use crate::model::simulation::Options;

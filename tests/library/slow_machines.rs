@@ -17,7 +17,7 @@ use crate::client::Client;
 use crate::client::status_client::StatusClient;
 use crate::env::buggify::{Buggify, Site};
 use crate::fixtures::common::Cluster;
-use crate::host::keep_alive::MAX_BUSY;
+use crate::host::liveness::keep_alive::MAX_BUSY;
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::client::Pace;
 use crate::model::simulation::cluster::machines::Program;

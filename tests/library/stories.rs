@@ -9,9 +9,9 @@ use synod_systems::mutants::mutant;
 
 use super::script::{MILLI, SECOND, Script, members, scenario};
 use crate::env::buggify::{Buggify, Site};
-use crate::host::handover::MAX_WAIT;
-use crate::host::handshake::Handshake;
-use crate::host::readers::Wanted;
+use crate::host::liveness::handover::MAX_WAIT;
+use crate::host::machine::readers::Wanted;
+use crate::host::membership::handshake::Handshake;
 use crate::membership::party::RoleKind;
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::administrator::Plan;

@@ -30,16 +30,16 @@ const EXCEPTIONS: [&str; 2] =
     ["cli imports model::commands", "cli::node imports model::lab::member"];
 
 const SERVICES: &[&str] = &[
-    "host::admission",
-    "host::campaigns",
+    "host::membership::admission",
+    "host::liveness::campaigns",
     "host::clients",
-    "host::digests",
-    "host::divergence",
-    "host::gossip",
-    "host::readers",
+    "host::machine::digests",
+    "host::machine::divergence",
+    "host::membership::gossip",
+    "host::machine::readers",
     "host::replication",
-    "host::snapshots",
-    "host::submitter",
+    "host::machine::snapshots",
+    "host::machine::submitter",
     "host::telemetry",
 ];
 

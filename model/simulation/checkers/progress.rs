@@ -13,7 +13,7 @@ use synod_paxos::Instance;
 
 use super::ledger::Ledger;
 use super::quorums::Quorums;
-use crate::host::disk_latency::ELECTION_SYNCS;
+use crate::host::liveness::disk_latency::ELECTION_SYNCS;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::endpoint::Endpoint;
 use crate::model::simulation::cluster::environment::Time;

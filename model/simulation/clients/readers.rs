@@ -7,7 +7,7 @@ use std::task::{Poll, Waker};
 use fastrand::Rng;
 use synod_paxos::Instance;
 
-use crate::host::readers::{Failure as NoView, Order, Wanted};
+use crate::host::machine::readers::{Failure as NoView, Order, Wanted};
 use crate::model::simulation::checkers::ledger::Ledger;
 use crate::model::simulation::checkers::progress::{Wait, Waiter};
 use crate::model::simulation::cluster::Cluster;

@@ -19,7 +19,7 @@ use super::quic::QuicState;
 use super::settings::Settings;
 use crate::client::net::Link;
 use crate::config::{Address, ClusterConfig};
-use crate::host::gossip::Observer;
+use crate::host::membership::gossip::Observer;
 use crate::membership::Membership;
 use crate::membership::party::{Party, without_channel};
 use crate::model::simulation::mutants::ShellFault;

@@ -11,7 +11,7 @@ use super::endpoint::Endpoint;
 use super::environment::{Ticker, VirtualClock};
 use super::watched::Watched;
 use crate::host::actor::HostedActor;
-use crate::host::keep_alive::KeepAlive;
+use crate::host::liveness::keep_alive::KeepAlive;
 use crate::membership::party::Party;
 use crate::model::simulation::mutants::ShellFault;
 

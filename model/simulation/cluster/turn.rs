@@ -15,7 +15,7 @@ use super::role::{Receiver, Running};
 use super::summary::Summary;
 use super::watched::{Step, Traffic};
 use super::{Cluster, Event};
-use crate::host::keep_alive::MAX_BUSY;
+use crate::host::liveness::keep_alive::MAX_BUSY;
 use crate::host::stop::Stop;
 use crate::model::simulation::mutants::ShellFault;
 use crate::net::pump::Turn as _;

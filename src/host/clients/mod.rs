@@ -19,10 +19,13 @@
 //! | [`forecast`] | when a request will be answered |
 //! | [`quota`] | the limits on what a client may write to the key-value store |
 
+pub mod backlog;
 mod forecast;
 mod quota;
+pub mod repeated_reads;
 mod service_rate;
 mod waiting;
+pub mod wide_clients;
 mod window;
 
 use std::net::IpAddr;
@@ -92,7 +95,7 @@ pub struct Clients {
     turn: Option<(Instant, Instance)>,
     /// The number of reads that were answered in earlier turns.
     answered_reads: u64,
-    /// New commands must stay below this log position, while followers have a long [backlog](super::backlog) to apply.
+    /// New commands must stay below this log position, while followers have a long [backlog](self::backlog) to apply.
     held_back_at: Option<Instance>,
     /// When the current period of the rate limit on new sessions ends. The counts in `opened` are then reset.
     period_ends: Option<Instant>,

@@ -8,7 +8,7 @@
 use std::time::{Duration, Instant};
 
 use crate::env::rate_limit::RateLimit;
-use crate::host::disk_latency::DiskLatency;
+use crate::host::liveness::disk_latency::DiskLatency;
 use crate::status::SlowDisk;
 
 /// Detects when this member's disk syncs take as long as the election timeout, and when they recover.

@@ -10,7 +10,7 @@ use synod_paxos::leader::State;
 use synod_paxos::{Ballot, Instance, Invariants, LeaderId, Message, Stance, holds};
 
 use crate::env::rate_limit::RateLimit;
-use crate::host::silence::{Change, Silence};
+use crate::host::liveness::silence::{Change, Silence};
 use crate::membership::Membership;
 use crate::membership::names::Names;
 use crate::membership::party::Party;

@@ -1,4 +1,4 @@
-//! The way into a pump, for the other pump of its member, and for its [keep-alive](crate::host::keep_alive).
+//! The way into a pump, for the other pump of its member, and for its [keep-alive](crate::host::liveness::keep_alive).
 //!
 //! Frames between the two roles of a member need no socket. A reader whose own actor has nothing left to do also
 //! **visits** the other actor: it runs one turn for these frames itself, if that actor is free and its turns are quick.

@@ -2,7 +2,7 @@
 //!
 //! A member that has lost its disk cannot know that it has run before. A member that runs from an older copy of its
 //! disk cannot know that entries are missing. The peers of a member remember its journal, and report in the
-//! [`handshake`](crate::host::admission) what they remember.
+//! [`handshake`](crate::host::membership::admission) what they remember.
 //!
 //! The remembered journal of a role changes only with an epoch, and its entry count never decreases. The size of the
 //! file depends only on the number of members. Before a role confirms the journal of another role, it saves the id of

@@ -6,9 +6,9 @@
 use stateright::actor::Id;
 use synod_paxos::Invariants;
 
-use super::view::View;
 use crate::bounded::BoundedQueue;
 use crate::env::buggify::{Limit, Site};
+use crate::host::view::View;
 use crate::wire::Width;
 
 /// The maximum number of clients at a time whose replies are packed into wide frames, which span several datagrams.
@@ -16,16 +16,16 @@ const MAX_CLIENTS: Limit = Limit::new(16, Site::OneWideClient, 1);
 
 /// The clients that last packed their requests into a wide frame: one that spans several datagrams.
 #[derive(Debug)]
-pub(super) struct WideClients(BoundedQueue<Id>);
+pub(crate) struct WideClients(BoundedQueue<Id>);
 
 impl WideClients {
-    pub(super) fn new(view: View<'_>) -> Self {
+    pub(crate) fn new(view: View<'_>) -> Self {
         WideClients(BoundedQueue::new(view.limit(MAX_CLIENTS)))
     }
 
     /// Records whether a client has packed several requests into a frame that spans several datagrams. If so, its
     /// replies are packed in the same way.
-    pub(super) fn on_frame(&mut self, client: Id, bytes: usize, requests: usize) {
+    pub(crate) fn on_frame(&mut self, client: Id, bytes: usize, requests: usize) {
         self.0.remove(&client);
         // Count only a client that has chosen to pack several requests into more than one datagram. With a single
         // large request, the client had no choice.
@@ -34,11 +34,11 @@ impl WideClients {
         }
     }
 
-    pub(super) fn width(&self, to: Id) -> Width {
+    pub(crate) fn width(&self, to: Id) -> Width {
         if self.0.contains(&to) { Width::Wide } else { Width::Narrow }
     }
 
-    pub(super) fn invariants(&self) -> Invariants {
+    pub(crate) fn invariants(&self) -> Invariants {
         self.0.invariants("too many clients get wide frames")
     }
 }

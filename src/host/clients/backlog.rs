@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 
 use synod_paxos::{Instance, Invariants, LeaderId, Stance, holds};
 
-use super::outbox::{Outbox, Parcel};
-use super::view::View;
+use crate::host::outbox::{Outbox, Parcel};
+use crate::host::view::View;
 use crate::membership::party::Party;
 use crate::status::{BacklogReport, HealthState, Report, RoleFinding, topic};
 
@@ -97,14 +97,14 @@ fn end_with_pending(view: View<'_>) -> Instance {
 }
 
 /// Returns true if the leader that `backlog` describes needs much more than [`TARGET`] to apply the log up to `goal`.
-pub(super) fn is_far_from(backlog: BacklogReport, goal: Instance) -> bool {
+pub(crate) fn is_far_from(backlog: BacklogReport, goal: Instance) -> bool {
     goal.0.saturating_sub(backlog.applied.0) > backlog.window.saturating_mul(2)
 }
 
 /// The side of a follower.
 impl Backlog {
     /// Measures this leader's window, reports it to the primary, and forgets old reports of others.
-    pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub(crate) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader() else { return };
         self.measure(leader.learner().has_backlog(), view.end(), view.now);
         if !self.followers.is_empty() {
@@ -148,13 +148,13 @@ impl Backlog {
     }
 
     /// Returns true if this leader has lately had a lasting backlog.
-    pub(super) fn is_slow(&self) -> bool {
+    pub(crate) fn is_slow(&self) -> bool {
         self.window.is_some()
     }
 
     /// Returns true if this leader needs much more than [`TARGET`] to catch up. It should then let another leader win an
     /// election.
-    pub(super) fn is_far_behind(&self, view: View<'_>) -> bool {
+    pub(crate) fn is_far_behind(&self, view: View<'_>) -> bool {
         let (Some((window, _)), Some(leader)) = (self.window, view.leader()) else { return false };
         let applied = view.end();
         let goal = leader.learner().backlog_end().max(applied.plus(view.lag.behind(applied)));
@@ -164,7 +164,7 @@ impl Backlog {
 
 /// The side of the primary.
 impl Backlog {
-    pub(super) fn on_report(&mut self, from: Party, report: BacklogReport, view: View<'_>) {
+    pub(crate) fn on_report(&mut self, from: Party, report: BacklogReport, view: View<'_>) {
         let Party::Leader(leader) = from else { return };
         if !view.is_primary() {
             return;
@@ -177,7 +177,7 @@ impl Backlog {
     }
 
     /// Returns the log position below which new commands must stay; `None` if enough followers keep up.
-    pub(super) fn limit(&self, view: View<'_>) -> Option<Instance> {
+    pub(crate) fn limit(&self, view: View<'_>) -> Option<Instance> {
         if self.followers.is_empty() {
             return None;
         }
@@ -196,7 +196,7 @@ impl Backlog {
         })
     }
 
-    pub(super) fn finding(&self, view: View<'_>) -> Option<RoleFinding> {
+    pub(crate) fn finding(&self, view: View<'_>) -> Option<RoleFinding> {
         if self.limit(view)? > end_with_pending(view) {
             return None;
         }
@@ -209,7 +209,7 @@ impl Backlog {
         Some(RoleFinding::new(topic::WRITES, "held-back", HealthState::Degraded, words))
     }
 
-    pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+    pub(crate) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
         let is_current = |(leader, follower): (&LeaderId, &Follower)| {
             began < follower.heard_at + REPORT_AGE && view.has_role(Party::Leader(*leader))
         };

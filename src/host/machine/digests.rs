@@ -25,10 +25,10 @@ use std::time::{Duration, Instant};
 
 use synod_paxos::{AnyStateMachine, Instance, Invariants, holds};
 
-use super::outbox::{Outbox, Parcel};
-use super::view::{Soundness, Verdict, View};
 use crate::env::background::{Panicked, Pending};
 use crate::env::buggify::{Limit, Site};
+use crate::host::outbox::{Outbox, Parcel};
+use crate::host::view::{Soundness, Verdict, View};
 use crate::membership::names::Names;
 use crate::membership::party::Party;
 use crate::status::{
@@ -91,7 +91,7 @@ impl Digests {
     }
 
     /// Handles the primary's request for a digest of the state at the log position `at`.
-    pub(super) fn on_request(
+    pub(crate) fn on_request(
         &mut self,
         at: Instance,
         soundness: Soundness,
@@ -110,17 +110,17 @@ impl Digests {
     }
 
     /// Stores a peer's digest. Then compares the digests, unless this leader must wait for those of other peers.
-    pub(super) fn on_digest(&mut self, from: Party, digest: MachineDigest, view: View<'_>) {
+    pub(crate) fn on_digest(&mut self, from: Party, digest: MachineDigest, view: View<'_>) {
         self.peers.insert(from, digest);
         self.forget_former_members(view);
         self.compare_if_complete(view);
     }
 
-    pub(super) fn forget_former_members(&mut self, view: View<'_>) {
+    pub(crate) fn forget_former_members(&mut self, view: View<'_>) {
         self.peers.retain(|peer, _| view.other_leaders().any(|leader| leader == *peer));
     }
 
-    pub(super) fn invariants(&self, view: View<'_>) -> Invariants {
+    pub(crate) fn invariants(&self, view: View<'_>) -> Invariants {
         let are_members = self.peers.keys().all(|peer| view.has_role(*peer));
         holds(are_members, "the digest of a former member is kept")?;
         let end = view.end();
@@ -132,7 +132,7 @@ impl Digests {
     /// Starts to compute the digest that the primary has requested, if the log has just reached the requested position.
     /// Drops the request if the log has passed that position.
     #[inline]
-    pub(super) fn after_step(&mut self, view: View<'_>) {
+    pub(crate) fn after_step(&mut self, view: View<'_>) {
         let Some(at) = self.wanted else { return };
         let end = view.end();
         if at <= end {
@@ -145,7 +145,7 @@ impl Digests {
 
     /// Does the periodic work: compares digests once their deadline has passed, collects a digest from the background
     /// thread, and lets the primary request digests from its peers.
-    pub(super) fn poll(&mut self, soundness: Soundness, view: View<'_>, out: &mut Outbox) {
+    pub(crate) fn poll(&mut self, soundness: Soundness, view: View<'_>, out: &mut Outbox) {
         // A state that lacks a command after a panic has no vote. Two such leaders would outvote the sound one.
         if !self.is_enabled || !soundness.may_keep(view.end()) {
             return;
@@ -162,12 +162,12 @@ impl Digests {
         }
     }
 
-    pub(super) fn take_verdict(&mut self) -> Option<Verdict> {
+    pub(crate) fn take_verdict(&mut self) -> Option<Verdict> {
         self.verdict.take()
     }
 
     /// Returns the problems to show to the operator: a mismatch of digests, and a failure to compute one.
-    pub(super) fn findings(&self, soundness: Soundness) -> impl Iterator<Item = RoleFinding> {
+    pub(crate) fn findings(&self, soundness: Soundness) -> impl Iterator<Item = RoleFinding> {
         let failure = self.failure.as_ref().map(|why| {
             let words = format!("its state machine gives no digest, so nobody compares it: {why}");
             RoleFinding::new(topic::STATE, "no-digest", HealthState::Degraded, words)

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use stateright::actor::Id;
 use synod_paxos::{AcceptorId, Invariants, Message, holds};
 
-use super::outbox::Input;
-use super::view::View;
+use crate::host::outbox::Input;
+use crate::host::view::View;
 use crate::membership::Membership;
 use crate::membership::party::Party;
 
@@ -23,7 +23,7 @@ const MIN_OWED: u32 = 10;
 const MIN_SILENCE: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(super) struct Silence {
+pub(crate) struct Silence {
     /// The number of the membership from which `acceptors` was built.
     epoch: u32,
     acceptors: Vec<Acceptor>,
@@ -32,9 +32,9 @@ pub(super) struct Silence {
 }
 
 #[derive(Debug)]
-pub(super) struct Acceptor {
+pub(crate) struct Acceptor {
     party: Party,
-    pub(super) name: String,
+    pub(crate) name: String,
     /// Since when this leader has been waiting for a message from the acceptor; `None` if it expects no message.
     owes_since: Option<Instant>,
     /// The number of messages that this leader has expected from the acceptor since it last heard from the acceptor.
@@ -44,10 +44,10 @@ pub(super) struct Acceptor {
 
 /// The event that an acceptor has stopped answering, or answers again.
 #[derive(Debug)]
-pub(super) struct Change {
-    pub(super) name: String,
+pub(crate) struct Change {
+    pub(crate) name: String,
     /// How long this leader has been waiting for the acceptor; `None` if the acceptor answers again.
-    pub(super) silent_for: Option<Duration>,
+    pub(crate) silent_for: Option<Duration>,
 }
 
 impl Acceptor {
@@ -57,13 +57,13 @@ impl Acceptor {
     }
 
     /// Returns how long this leader has been waiting for a message from the acceptor.
-    pub(super) fn owes_for(&self, now: Instant) -> Duration {
+    pub(crate) fn owes_for(&self, now: Instant) -> Duration {
         self.owes_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 }
 
 impl Silence {
-    pub(super) fn new(membership: &Membership) -> Self {
+    pub(crate) fn new(membership: &Membership) -> Self {
         let acceptors = membership.acceptors().map(|role| Acceptor {
             party: role.party,
             name: role.name(),
@@ -84,7 +84,7 @@ impl Silence {
     }
 
     /// Records that a message has arrived from `from`. If the sender is an acceptor, stops waiting for it.
-    pub(super) fn on_answer(&mut self, from: Party) {
+    pub(crate) fn on_answer(&mut self, from: Party) {
         if let Some(acceptor) = self.acceptor(from) {
             acceptor.owes_since = None;
             acceptor.owed = 0;
@@ -92,7 +92,7 @@ impl Silence {
     }
 
     #[inline]
-    pub(super) fn on_input(&mut self, input: &Input<'_>, now: Instant) {
+    pub(crate) fn on_input(&mut self, input: &Input<'_>, now: Instant) {
         if let Input::Message(src, message) = input {
             self.on_message(Party::of(*src), message.parts().1, now);
         }
@@ -109,7 +109,7 @@ impl Silence {
     }
 
     /// Records which of these outgoing messages an acceptor must answer.
-    pub(super) fn on_sending(&mut self, messages: &[(Id, Message)], view: View<'_>) {
+    pub(crate) fn on_sending(&mut self, messages: &[(Id, Message)], view: View<'_>) {
         if self.epoch != view.membership().epoch.number {
             *self = Silence::new(view.membership());
         }
@@ -119,7 +119,7 @@ impl Silence {
     }
 
     #[inline]
-    pub(super) fn on_send(&mut self, to: Party, message: &Message, now: Instant) {
+    pub(crate) fn on_send(&mut self, to: Party, message: &Message, now: Instant) {
         if let Message::Prepare { .. } | Message::Accept(_) | Message::Confirm { .. } = message
             && let Some(acceptor) = self.acceptor(to)
         {
@@ -128,7 +128,7 @@ impl Silence {
     }
 
     /// Updates which acceptors count as silent (unresponsive), and returns the changes.
-    pub(super) fn update(&mut self, now: Instant) -> Vec<Change> {
+    pub(crate) fn update(&mut self, now: Instant) -> Vec<Change> {
         let mut changes = Vec::new();
         for acceptor in &mut self.acceptors {
             let owes_for = acceptor.owes_for(now);
@@ -144,7 +144,7 @@ impl Silence {
     }
 
     /// Returns the acceptors that have stopped answering, each with the seconds that this leader has waited for it.
-    pub(super) fn silent(&self, now: Instant) -> Vec<(AcceptorId, u64)> {
+    pub(crate) fn silent(&self, now: Instant) -> Vec<(AcceptorId, u64)> {
         let mut silent = Vec::new();
         for acceptor in self.acceptors.iter().filter(|acceptor| acceptor.is_silent) {
             let id = AcceptorId(acceptor.party.place() as u8);
@@ -154,33 +154,33 @@ impl Silence {
     }
 
     /// Returns the acceptors that may be down: at least half of [`MIN_OWED`] expected messages are missing from each.
-    pub(super) fn suspects(&self) -> impl Iterator<Item = &Acceptor> {
+    pub(crate) fn suspects(&self) -> impl Iterator<Item = &Acceptor> {
         self.acceptors.iter().filter(|acceptor| acceptor.owed >= MIN_OWED / 2)
     }
 
     /// Returns the acceptors for which this leader was already waiting at `time`, and which have sent nothing since.
-    pub(super) fn owing_since(&self, time: Instant) -> impl Iterator<Item = &Acceptor> {
+    pub(crate) fn owing_since(&self, time: Instant) -> impl Iterator<Item = &Acceptor> {
         let owed_then = move |since| since <= time;
         self.acceptors.iter().filter(move |acceptor| acceptor.owes_since.is_some_and(owed_then))
     }
 
-    pub(super) fn acceptor_count(&self) -> usize {
+    pub(crate) fn acceptor_count(&self) -> usize {
         self.acceptors.len()
     }
 
-    pub(super) fn answering_count(&self) -> usize {
+    pub(crate) fn answering_count(&self) -> usize {
         self.acceptors.iter().filter(|acceptor| !acceptor.is_silent).count()
     }
 
-    pub(super) fn quorum_size(&self) -> usize {
+    pub(crate) fn quorum_size(&self) -> usize {
         self.quorum_size
     }
 
-    pub(super) fn has_quorum(&self) -> bool {
+    pub(crate) fn has_quorum(&self) -> bool {
         self.answering_count() >= self.quorum_size
     }
 
-    pub(super) fn invariants(&self, membership: &Membership) -> Invariants {
+    pub(crate) fn invariants(&self, membership: &Membership) -> Invariants {
         let watched = self.acceptors.iter().map(|acceptor| acceptor.party);
         let are_current = watched.eq(membership.acceptors().map(|role| role.party));
         holds(are_current, "other acceptors are watched than the epoch has")

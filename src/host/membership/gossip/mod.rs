@@ -42,12 +42,12 @@ use synod_paxos::{
 };
 
 use self::trials::Trials;
-use super::outbox::{Input, Origin, Outbox, Parcel};
-use super::stop::Stop;
-use super::view::View;
 use crate::advice::{Remedy, advice};
 use crate::env::folder::Folder;
 use crate::env::rate_limit::RateLimit;
+use crate::host::outbox::{Input, Origin, Outbox, Parcel};
+use crate::host::stop::Stop;
+use crate::host::view::View;
 use crate::membership::names::Names;
 use crate::membership::party::Party;
 use crate::membership::{MemberRole, Membership, Stage};
@@ -156,13 +156,13 @@ impl Gossip {
     }
 
     /// Returns the membership with which the role starts: the one saved on disk, or else the initial one.
-    pub(super) fn recall(&mut self, view: View<'_>) -> Membership {
+    pub(crate) fn recall(&mut self, view: View<'_>) -> Membership {
         self.loaded.take().unwrap_or_else(|| view.membership().clone())
     }
 
     /// Returns the Paxos actor's membership if it is newer than the host's. The host must switch to it before sending
     /// the actor's messages, because the host would otherwise lack the addresses of new members.
-    pub(super) fn news_of_actor(view: View<'_>) -> Option<Membership> {
+    pub(crate) fn news_of_actor(view: View<'_>) -> Option<Membership> {
         let (epoch, is_released) = epoch_of_actor(view.state)?;
         if (epoch.number, is_released) > view.membership().stage() {
             Membership::of(epoch, is_released)
@@ -173,7 +173,7 @@ impl Gossip {
 
     /// Switches to a new membership, and returns this role's identity in it. Fails if the role has been removed, or if
     /// the cluster now uses a protocol version that this program does not support.
-    pub(super) fn adopt(&mut self, membership: Membership, view: View<'_>) -> Result<Me, Stop> {
+    pub(crate) fn adopt(&mut self, membership: Membership, view: View<'_>) -> Result<Me, Stop> {
         let me = view.me;
         let own_role = self.find_own_role(&membership, me)?;
         let party = own_role.map_or(me.party(), |role| role.party);
@@ -242,7 +242,7 @@ impl Gossip {
     }
 
     /// Checks the invariants of this service, after an iteration of the host's event loop that started at `began`.
-    pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+    pub(crate) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
         let mut peers = self.membership_versions.keys().chain(self.protocol_versions.keys());
         holds(peers.all(|peer| view.has_role(*peer)), "the gossip of a former member is kept")?;
         let is_timely = began <= self.next_round && self.interval <= MAX_INTERVAL;
@@ -278,12 +278,12 @@ fn log_new_epoch(membership: &Membership, view: View<'_>) {
 // Sending gossip.
 impl Gossip {
     /// Returns when the next round of gossip is due.
-    pub(super) fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         self.next_round
     }
 
     /// Tells the observer if the primary has changed, and runs a round of gossip if one is due.
-    pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub(crate) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
         self.report_primary(view);
         if view.now < self.next_round {
             return;
@@ -388,14 +388,14 @@ impl Gossip {
     }
 
     /// Sends the current membership to a client whose own copy is out of date.
-    pub(super) fn update_client(&self, client: Origin, view: View<'_>, out: &mut Outbox) {
+    pub(crate) fn update_client(&self, client: Origin, view: View<'_>, out: &mut Outbox) {
         let epoch = Some(view.membership().epoch.clone());
         out.answer(client, Parcel::Gossip(GossipMessage { epoch, ..self.own_message(view) }));
     }
 
     /// Returns a hint for the operator while this role is not a member yet. The hint says what the role is waiting for:
     /// an answer from the cluster, or the command that adds the role.
-    pub(super) fn invitation(&self, view: View<'_>) -> String {
+    pub(crate) fn invitation(&self, view: View<'_>) -> String {
         if self.membership_versions.is_empty() {
             let advice = advice(
                 Remedy::CompleteJoin,
@@ -418,7 +418,7 @@ impl Gossip {
     ///
     /// `silent` returns the acceptors that have stopped answering this role. It is called only if the message asks for
     /// the preflight check that precedes a change of membership.
-    pub(super) fn hear(
+    pub(crate) fn hear(
         &mut self,
         origin: Origin,
         from: Party,

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
 
-use super::view::View;
+use crate::host::view::View;
 use crate::net::quic::Packets;
 
 const PERIOD: Duration = Duration::from_secs(2);
@@ -27,7 +27,7 @@ const ONE_IN: u64 = 4;
 const REST: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
-pub(super) struct PacketLoss {
+pub(crate) struct PacketLoss {
     /// The counts for each acceptor of another member, at the beginning of this period.
     counts: BTreeMap<Id, Packets>,
     period_ends: Option<Instant>,
@@ -38,7 +38,7 @@ pub(super) struct PacketLoss {
 impl PacketLoss {
     /// Returns true if this primary should hand over.
     #[inline]
-    pub(super) fn poll(&mut self, packets: impl Fn(Id) -> Option<Packets>, view: View<'_>) -> bool {
+    pub(crate) fn poll(&mut self, packets: impl Fn(Id) -> Option<Packets>, view: View<'_>) -> bool {
         if !view.is_primary() {
             if std::mem::take(&mut self.bad_periods) >= MIN_PERIODS {
                 self.period_ends = Some(view.now + REST);

@@ -8,7 +8,7 @@
 //! | role | sign of life | what would happen without it |
 //! | --- | --- | --- |
 //! | primary, candidate | its heartbeat or its candidacy | The followers would campaign. |
-//! | slow follower | its [backlog](super::backlog) of unapplied commands | The primary would let it fall further behind. |
+//! | slow follower | its [backlog](crate::host::clients::backlog) of unapplied commands | The primary would let it fall further behind. |
 //! | acceptor | that its [disk is slow](super::disk_latency) | A leader could not tell a slow acceptor from a lost one. |
 //!
 //! While a leader is held up, the other thread also answers `synod status`, with the status that the leader last
@@ -29,9 +29,9 @@ use std::time::{Duration, Instant};
 use stateright::actor::Id;
 use synod_paxos::{Ballot, Invariants, Message, holds};
 
-use super::outbox::{Outbox, Parcel, To};
 use super::time_slice::SLICE;
-use super::view::View;
+use crate::host::outbox::{Outbox, Parcel, To};
+use crate::host::view::View;
 use crate::membership::party::Party;
 use crate::net::udp::Transport;
 use crate::status::{
@@ -78,11 +78,11 @@ struct Published {
 
 /// What a leader would have told `synod status` a moment ago.
 #[derive(Debug)]
-pub(super) struct LastStatus {
-    pub(super) me: Me,
-    pub(super) status: Status,
-    pub(super) noticed: Noticed,
-    pub(super) versions: Option<Versions>,
+pub(crate) struct LastStatus {
+    pub(crate) me: Me,
+    pub(crate) status: Status,
+    pub(crate) noticed: Noticed,
+    pub(crate) versions: Option<Versions>,
 }
 
 /// The methods that the role's own thread calls.
@@ -92,21 +92,21 @@ impl KeepAlive {
     }
 
     /// Notes that the role begins work that may hold it up.
-    pub(super) fn begin_work(&self, now: Instant) {
+    pub(crate) fn begin_work(&self, now: Instant) {
         let origin = *self.origin.get_or_init(|| now);
         let nanos = now.saturating_duration_since(origin).as_nanos() as u64;
         self.busy_since.store(nanos + 1, Relaxed);
     }
 
-    pub(super) fn end_work(&self) {
+    pub(crate) fn end_work(&self) {
         self.busy_since.store(0, Relaxed);
     }
 
-    pub(super) fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.is_stopping.load(Relaxed)
     }
 
-    pub(super) fn publish_status(&self, status: LastStatus) {
+    pub(crate) fn publish_status(&self, status: LastStatus) {
         self.published().status = Some(status);
     }
 }
@@ -213,14 +213,14 @@ impl LastStatus {
 
 /// Picks the signs of life from what a role sends, and withdraws them once they are no longer true.
 #[derive(Debug, Default)]
-pub(super) struct Signs {
+pub(crate) struct Signs {
     /// What the published signs say; `None` if there are none.
     claim: Option<Claim>,
 }
 
 /// What a role tells its peers about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Claim {
+pub(crate) enum Claim {
     /// The role is candidate or primary in this epoch (the number of the membership), with this ballot (Raft's term).
     Leads(u32, Ballot),
     /// The role has a backlog or a slow disk, in this epoch.
@@ -230,7 +230,7 @@ pub(super) enum Claim {
 impl Claim {
     /// Returns what the keep-alive may tell peers about this role: that it leads or campaigns, or else that it is slow.
     /// `is_slow` is true if the role reports a backlog or a slow disk.
-    pub(super) fn of(view: View<'_>, is_slow: bool) -> Option<Claim> {
+    pub(crate) fn of(view: View<'_>, is_slow: bool) -> Option<Claim> {
         let epoch = view.membership().epoch.number;
         match view.leader().and_then(|leader| leader.stance().ballot()) {
             Some(ballot) => Some(Claim::Leads(epoch, ballot)),
@@ -243,7 +243,7 @@ impl Signs {
     /// Copies the signs of life from the outbox to the keep-alive, so that it can repeat them. `header` returns the
     /// header of a frame for each peer.
     #[inline]
-    pub(super) fn update(
+    pub(crate) fn update(
         &mut self,
         keep_alive: &KeepAlive,
         claim: Option<Claim>,
@@ -280,7 +280,7 @@ impl Signs {
         }
     }
 
-    pub(super) fn invariants(&self, keep_alive: &KeepAlive, view: View<'_>) -> Invariants {
+    pub(crate) fn invariants(&self, keep_alive: &KeepAlive, view: View<'_>) -> Invariants {
         holds(keep_alive.busy_since.load(Relaxed) == 0, "a role is busy between two turns")?;
         let signs = keep_alive.published().signs.len();
         holds(signs == 0 || self.claim.is_some(), "a sign of life is not withdrawn")?;

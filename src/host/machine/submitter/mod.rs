@@ -30,10 +30,10 @@ use self::clock_file::ClockFile;
 use self::rollout::Rollout;
 use self::steady::{Now, SteadyClock};
 use self::timer_clock::TimerClock;
-use super::outbox::{Input, Outbox, Parcel};
-use super::view::View;
 use crate::env::Environment;
 use crate::env::rate_limit::RateLimit;
+use crate::host::outbox::{Input, Outbox, Parcel};
+use crate::host::view::View;
 use crate::membership::names::Names;
 use crate::membership::party::Party;
 use crate::status::{ClockConcerns, Clocks, Report, StatusRequest, offset_in_words};
@@ -91,19 +91,19 @@ impl Submitter {
         }
     }
 
-    pub(super) fn forget_former_members(&mut self, view: View<'_>) {
+    pub(crate) fn forget_former_members(&mut self, view: View<'_>) {
         self.clock.retain_peers(|peer| view.has_role(peer));
         self.rollout.retain_peers(|peer| view.has_role(peer));
     }
 
-    pub(super) fn invariants(&self, view: View<'_>) -> Invariants {
+    pub(crate) fn invariants(&self, view: View<'_>) -> Invariants {
         let mut peers = self.clock.peers().chain(self.rollout.peers());
         let are_members = peers.all(|peer| view.has_role(peer));
         holds(are_members, "the clock or the version of a former member is kept")
     }
 
     /// Returns the [`Context::time`](crate::Context::time) that a command would get if it were proposed now.
-    pub(super) fn time(&self, view: View<'_>) -> Duration {
+    pub(crate) fn time(&self, view: View<'_>) -> Duration {
         self.clock.time(view.now)
     }
 
@@ -114,7 +114,7 @@ impl Submitter {
 
     /// Periodically moves the cluster's shared time towards this machine's wall clock, and saves the offset between the
     /// two. Also asks the other members for their clock readings.
-    pub(super) fn keep_time(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub(crate) fn keep_time(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader() else { return };
         if !self.clock.is_check_due(view.now) {
             return;
@@ -158,7 +158,7 @@ impl Submitter {
 
     /// Returns this member's clock readings in answer to a request from `to`, or `None` until peers have admitted this
     /// member after its start. If `to` is the primary, also asks `to` for its own readings.
-    pub(super) fn answer(
+    pub(crate) fn answer(
         &mut self,
         to: Id,
         question: u64,
@@ -184,7 +184,7 @@ impl Submitter {
         Some(Report::Clocks(clocks))
     }
 
-    pub(super) fn on_report(&mut self, from: Party, report: &Report, view: View<'_>) {
+    pub(crate) fn on_report(&mut self, from: Party, report: &Report, view: View<'_>) {
         match report {
             Report::Clocks(clocks) => self.on_clocks(from, *clocks, view),
             Report::Versions(Some(versions)) => self.rollout.on_version(from, versions.newest),
@@ -209,13 +209,13 @@ impl Submitter {
         tracing::warn!(event = "clock", role = name, "{name}: the clock of {other} {words}");
     }
 
-    pub(super) fn concerns(&self, view: View<'_>) -> ClockConcerns {
+    pub(crate) fn concerns(&self, view: View<'_>) -> ClockConcerns {
         self.clock.concerns(Now::of(view.environment))
     }
 
     /// Submits the commands that the primary itself needs now, such as key expiry, so that they are proposed together
     /// with the clients' commands. `window` is the limit on the clients' bytes in flight.
-    pub(super) fn poll(&mut self, window: usize, view: View<'_>, out: &mut Outbox) {
+    pub(crate) fn poll(&mut self, window: usize, view: View<'_>, out: &mut Outbox) {
         self.rollout.poll(view, out);
         self.submit_due(window, view, out);
         self.tick_for_leases(view, out);
@@ -227,7 +227,7 @@ impl Submitter {
     /// The commands activate a new version of the state machine, and tell the state machine who was elected. A
     /// candidate queues commands in order of arrival, so these commands come before any client's.
     #[inline]
-    pub(super) fn on_campaign(&mut self, view: View<'_>) -> Option<Vec<Command>> {
+    pub(crate) fn on_campaign(&mut self, view: View<'_>) -> Option<Vec<Command>> {
         let leader = view.leader()?;
         if leader.round() == self.campaign_round {
             return None;
@@ -315,7 +315,7 @@ impl Submitter {
     ///
     /// Call just before handing the commands to the leader. Any earlier, the tick would take the capacity that the
     /// commands are waiting for.
-    pub(super) fn tick_for_machine(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub(crate) fn tick_for_machine(&mut self, view: View<'_>, out: &mut Outbox) {
         if let Some(leader) = view.leader()
             && leader.stance().ballot().is_some()
             && leader.executor().machine().reads_time()
@@ -341,7 +341,7 @@ impl Submitter {
     /// `window` is the limit on the clients' bytes in flight. Each group may be twice as large as the previous one, up
     /// to `2 * window` bytes. Clients add at most `window` bytes while a group is pending, so expiry keeps up with the
     /// clients.
-    pub(super) fn submit_due(&mut self, window: usize, view: View<'_>, out: &mut Outbox) {
+    pub(crate) fn submit_due(&mut self, window: usize, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader() else { return };
         self.timer_clock.follow(view);
         if !leader.is_current() || leader.is_pending(self.last_due_id) {

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use stateright::actor::Id;
 use synod_paxos::{Ballot, Message};
 
-use super::outbox::Outbox;
-use super::view::View;
+use crate::host::outbox::Outbox;
+use crate::host::view::View;
 
 /// A heartbeat is repeated at most this often. That is less than half of the shortest usual election timeout.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -28,7 +28,7 @@ pub struct LateHeartbeats {
 
 impl LateHeartbeats {
     #[inline]
-    pub(super) fn route(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub(crate) fn route(&mut self, view: View<'_>, out: &mut Outbox) {
         if view.leader().is_some() {
             return;
         }

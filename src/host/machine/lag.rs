@@ -28,7 +28,7 @@ pub struct Lag {
 impl Lag {
     /// Records the end of the primary's log if `message` is a heartbeat.
     #[inline]
-    pub(super) fn hear(&mut self, message: &Message) {
+    pub(crate) fn hear(&mut self, message: &Message) {
         if let Message::Heartbeat { chosen, .. } = message.parts().1 {
             self.primary_end = *chosen;
         }
@@ -36,7 +36,7 @@ impl Lag {
 
     /// Checks whether `leader` has caught up since its start, and if so, sets the time at which its
     /// replay of old commands counts as finished.
-    pub(super) fn look(&mut self, leader: &leader::State, now: Instant) {
+    pub(crate) fn look(&mut self, leader: &leader::State, now: Instant) {
         let has_caught_up = self.behind(leader.learner().first_unchosen()) == 0;
         let replay_ends = match leader.stance() {
             Stance::Primary(_) if leader.is_current() => Some(now),

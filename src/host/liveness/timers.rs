@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use synod_paxos::{Invariants, Timer, holds};
 
 use super::disk_latency::DiskLatency;
-use super::outbox::TimerOrder;
-use super::underway::NetworkDelay;
-use super::view::View;
+use crate::host::outbox::TimerOrder;
+use crate::host::underway::NetworkDelay;
+use crate::host::view::View;
 
 #[derive(Debug, Default)]
-pub(super) struct Timers {
+pub(crate) struct Timers {
     running: BTreeMap<Timer, Running>,
     /// Invariant: this is the earliest time at which a running timer expires.
     deadline: Option<Instant>,
@@ -34,7 +34,7 @@ struct Running {
 impl Timers {
     /// Sets and cancels timers as `orders` says, and empties `orders`. Then recomputes how much each running timer is
     /// extended for slow disks and a slow network.
-    pub(super) fn update(
+    pub(crate) fn update(
         &mut self,
         orders: &mut BTreeMap<Timer, TimerOrder>,
         latency: &DiskLatency,
@@ -74,7 +74,7 @@ impl Timers {
 
     /// Removes and returns the timers that have expired by `now`. The caller must consume the whole
     /// iterator.
-    pub(super) fn take(&mut self, now: Instant) -> impl Iterator<Item = Timer> {
+    pub(crate) fn take(&mut self, now: Instant) -> impl Iterator<Item = Timer> {
         let mut expired = None;
         if self.deadline <= Some(now) {
             self.deadline = self.ends().filter(|ends| *ends > now).min();
@@ -83,7 +83,7 @@ impl Timers {
         expired.into_iter().flatten().map(|(timer, _)| timer)
     }
 
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         self.deadline
     }
 
@@ -91,7 +91,7 @@ impl Timers {
         self.running.values().map(|running| running.ends)
     }
 
-    pub(super) fn invariants(&self, latency: &DiskLatency, view: View<'_>) -> Invariants {
+    pub(crate) fn invariants(&self, latency: &DiskLatency, view: View<'_>) -> Invariants {
         let awaits_acceptors = view.leader().is_some_and(|leader| leader.awaits_acceptors());
         for (timer, running) in &self.running {
             let extension = latency.extension(*timer, awaits_acceptors)

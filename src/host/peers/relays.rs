@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 use stateright::actor::Id;
 use synod_paxos::{Message, Stance};
 
-use super::outbox::Outbox;
-use super::view::View;
+use crate::host::outbox::Outbox;
+use crate::host::view::View;
 use crate::membership::party::Party;
 
 /// Two late answers within this time show that the primary is slow.
@@ -34,7 +34,7 @@ pub struct Relays {
 
 impl Relays {
     #[inline]
-    pub(super) fn hear(&mut self, from: Id, message: &Message, view: View<'_>) {
+    pub(crate) fn hear(&mut self, from: Id, message: &Message, view: View<'_>) {
         if self.is_overdue
             && let Message::Reply { .. } = message.parts().1
             && let Some(&Stance::Follower(Some(primary))) = view.leader().map(|it| it.stance())
@@ -50,7 +50,7 @@ impl Relays {
 
     /// Drops the requests for a relay from the outbox, if the primary has just proved to be slow.
     #[inline]
-    pub(super) fn route(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub(crate) fn route(&mut self, view: View<'_>, out: &mut Outbox) {
         if view.is_primary() || !out.messages.iter().any(|(_, message)| asks_for_relay(message)) {
             return;
         }

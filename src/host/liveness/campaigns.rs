@@ -11,7 +11,7 @@
 //!   time.
 //! - The back-off after failed campaigns has grown too long.
 //!
-//! The service also lengthens the timeout of a leader with a long [backlog](super::backlog) of commands that it has not
+//! The service also lengthens the timeout of a leader with a long [backlog](crate::host::clients::backlog) of commands that it has not
 //! applied yet. The election then goes to another leader, which can serve at once.
 //!
 //! The protocol is safe no matter when a timer expires, so these adjustments do not affect what the model checker
@@ -22,8 +22,8 @@ use std::time::Duration;
 
 use synod_paxos::{Ballot, Instance, Stance, Timer};
 
-use super::outbox::{Outbox, TimerOrder};
-use super::view::View;
+use crate::host::outbox::{Outbox, TimerOrder};
+use crate::host::view::View;
 use crate::membership::party::Party;
 
 /// The length of the shortened election timeout, in heartbeat intervals. A member uses it after it starts or steps
@@ -66,7 +66,7 @@ impl Campaigns {
     }
 
     /// Adjusts the election timeout, if the leader has just put an order to set that timer into the outbox.
-    pub(super) fn pace(
+    pub(crate) fn pace(
         &mut self,
         is_far_behind: impl FnOnce() -> bool,
         view: View<'_>,

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use stateright::actor::Id;
 
-use super::view::View;
+use crate::host::view::View;
 use crate::membership::party::Party;
 use crate::wire::datagram::Datagram;
 
@@ -50,7 +50,7 @@ impl Neighbour {
     }
 
     /// Publishes the id and the epoch of this role to the member's other role.
-    pub(super) fn publish_identity(&self, view: View<'_>) {
+    pub(crate) fn publish_identity(&self, view: View<'_>) {
         let own = if view.is_admitted { identity(view.me.party(), view) } else { 0 };
         if self.own.load(Ordering::Relaxed) != own {
             self.own.store(own, Ordering::Relaxed);
@@ -59,15 +59,15 @@ impl Neighbour {
 
     /// Returns true if `id` belongs to this member's other role: to the acceptor if the caller is the leader, or the
     /// reverse.
-    pub(super) fn is(&self, id: Id, view: View<'_>) -> bool {
+    pub(crate) fn is(&self, id: Id, view: View<'_>) -> bool {
         self.other.load(Ordering::Relaxed) == identity(Party::of(id), view)
     }
 
-    pub(super) fn push(&mut self, frame: Vec<u8>) {
+    pub(crate) fn push(&mut self, frame: Vec<u8>) {
         self.frames.push(Datagram::new(NOWHERE, frame));
     }
 
-    pub(super) fn take_frames(&mut self, frames: &mut Vec<Datagram>) {
+    pub(crate) fn take_frames(&mut self, frames: &mut Vec<Datagram>) {
         frames.append(&mut self.frames);
     }
 }

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use synod_paxos::{LeaderId, Timer};
 
-use super::outbox::{Input, Outbox};
-use super::view::View;
+use crate::host::outbox::{Input, Outbox};
+use crate::host::view::View;
 use crate::membership::party::Party;
 
 /// How long writes may wait for a snapshot before the primary hands over. Saving a large snapshot takes seconds. If
@@ -32,7 +32,7 @@ pub struct Handover {
 impl Handover {
     /// Asks a follower to take over if the links are bad, or if writes are waiting for the snapshot, and either they have
     /// waited too long or saving it has failed. `has_failed` returns true in the last case.
-    pub(super) fn poll(
+    pub(crate) fn poll(
         &mut self,
         has_bad_links: bool,
         has_failed: impl FnOnce() -> bool,

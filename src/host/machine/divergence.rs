@@ -37,13 +37,13 @@ use stateright::actor::Id;
 use synod_paxos::machine::{MOST_SKIPPED, Skipped};
 use synod_paxos::{Instance, Invariants, Message, Timer, holds};
 
-use super::backlog::is_far_from;
-use super::outbox::{Input, Outbox, Parcel, TimerOrder};
-use super::view::{Soundness, Verdict, View};
 use crate::bounded::BoundedQueue;
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::Folder;
 use crate::env::rate_limit::RateLimit;
+use crate::host::clients::backlog::is_far_from;
+use crate::host::outbox::{Input, Outbox, Parcel, TimerOrder};
+use crate::host::view::{Soundness, Verdict, View};
 use crate::membership::party::Party;
 use crate::status::{
     BacklogReport, HealthState, Panics, Report, RoleFinding, StatusRequest, differs_in_words, topic,
@@ -314,7 +314,7 @@ fn parse_line(line: &str) -> Option<(&str, Instance)> {
 impl Divergence {
     /// Checks, when due, whether this leader's state has diverged from its peers'. Then removes from the outbox the
     /// messages that could spread a diverged state. The host calls this before each send.
-    pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub(crate) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader() else { return };
         let executor = leader.executor();
         if !view.is_admitted {
@@ -340,7 +340,7 @@ impl Divergence {
     }
 
     /// Takes this leader out of service if a majority has another digest, and back once it has the same.
-    pub(super) fn on_verdict(&mut self, verdict: Verdict, out: &mut Outbox) {
+    pub(crate) fn on_verdict(&mut self, verdict: Verdict, out: &mut Outbox) {
         match self.outvoted_at {
             None if !verdict.agrees => self.outvoted_at = Some(verdict.at),
             Some(at) if verdict.agrees && verdict.at >= at => {
@@ -546,7 +546,7 @@ impl Divergence {
 
     /// Returns the message that tells a peer which commands have panicked here. Returns `None` until this leader is
     /// admitted: after each start, other members must first confirm that its journal is up to date.
-    pub(super) fn report(&self, view: View<'_>) -> Option<Report> {
+    pub(crate) fn report(&self, view: View<'_>) -> Option<Report> {
         if !view.is_admitted {
             return None;
         }
@@ -560,7 +560,7 @@ impl Divergence {
     }
 
     /// Stores a peer's report of its panics, and schedules an immediate comparison with this leader's own.
-    pub(super) fn hear(&mut self, from: Party, panics: Panics) {
+    pub(crate) fn hear(&mut self, from: Party, panics: Panics) {
         self.add_confirmed(panics.finals.iter().copied());
         self.reports.overdue.remove(&from);
         self.reports.latest.insert(from, panics);
@@ -572,7 +572,7 @@ impl Divergence {
     ///
     /// Under load, a peer with a slow state machine is always about a second behind, so it would otherwise miss every
     /// deadline. A peer that is far behind gets no extension, because this leader answers no client while it waits.
-    pub(super) fn on_backlog(&mut self, from: Party, backlog: BacklogReport, view: View<'_>) {
+    pub(crate) fn on_backlog(&mut self, from: Party, backlog: BacklogReport, view: View<'_>) {
         if !is_far_from(backlog, view.end()) {
             self.reports.overdue.remove(&from);
         }
@@ -589,7 +589,7 @@ impl Divergence {
     }
 
     /// Returns whether this leader's state has diverged, may have diverged, or agrees with that of its peers.
-    pub(super) fn soundness(&self) -> Soundness {
+    pub(crate) fn soundness(&self) -> Soundness {
         if let Some(at) = self.diverged_at {
             Soundness::Diverged(at)
         } else if let Some(at) = self.outvoted_at {
@@ -602,7 +602,7 @@ impl Divergence {
     }
 
     /// Returns a finding if a panic is unresolved beyond its deadline.
-    pub(super) fn finding(&self, view: View<'_>) -> Option<RoleFinding> {
+    pub(crate) fn finding(&self, view: View<'_>) -> Option<RoleFinding> {
         let at = self.first_unresolved()?;
         if view.now < self.panics.get(&at)?.deadline? + TIMEOUT {
             return None;
@@ -616,16 +616,16 @@ impl Divergence {
 
     /// Returns when the host must wake up to compare panics with the peers; `None` unless a local panic awaits the
     /// peers' results.
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         if self.first_unresolved().is_some() { self.next_check } else { None }
     }
 
-    pub(super) fn forget_former_members(&mut self, view: View<'_>) {
+    pub(crate) fn forget_former_members(&mut self, view: View<'_>) {
         self.reports.latest.retain(|peer, _| view.has_role(*peer));
         self.reports.overdue.retain(|peer, _| view.has_role(*peer));
     }
 
-    pub(super) fn invariants(&self, view: View<'_>) -> Invariants {
+    pub(crate) fn invariants(&self, view: View<'_>) -> Invariants {
         let mut peers = self.reports.latest.keys().chain(self.reports.overdue.keys());
         holds(peers.all(|peer| view.has_role(*peer)), "the panics of a former member are kept")?;
         let mut overdue = self.reports.overdue.iter();
@@ -675,7 +675,7 @@ impl Divergence {
     /// Returns true if `input` must be dropped because this leader's state differs from its peers'. Such a leader
     /// must not become primary, and accepts no more log entries once its log is full.
     #[inline]
-    pub(super) fn ignores(&self, input: &Input<'_>, view: View<'_>) -> bool {
+    pub(crate) fn ignores(&self, input: &Input<'_>, view: View<'_>) -> bool {
         if !self.differs() {
             return false;
         }
@@ -691,7 +691,7 @@ impl Divergence {
     }
 
     /// Hands over to another leader if this leader is primary, and its state has diverged from its peers'.
-    pub(super) fn resign(&self, view: View<'_>, out: &mut Outbox) {
+    pub(crate) fn resign(&self, view: View<'_>, out: &mut Outbox) {
         if self.differs() && view.is_primary() {
             out.submit(Input::Timer(Timer::Handover));
         }

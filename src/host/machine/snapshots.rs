@@ -28,12 +28,12 @@ use synod_paxos::limits::PAGE;
 use synod_paxos::spans::{Spans, places};
 use synod_paxos::{Instance, Invariants, Message, Snapshot, Timer, holds, leader};
 
-use super::outbox::{Input, Outbox, Parcel};
-use super::stop::Stop;
-use super::underway::Underway;
-use super::view::{Soundness, View};
 use crate::env::buggify::Site;
 use crate::env::rate_limit::RateLimit;
+use crate::host::outbox::{Input, Outbox, Parcel};
+use crate::host::stop::Stop;
+use crate::host::underway::Underway;
+use crate::host::view::{Soundness, View};
 use crate::membership::party::Party;
 use crate::status::{Page, Report, differs_in_words, outvoted_in_words};
 use crate::storage::history_hash::Chain;

@@ -20,10 +20,10 @@ use std::time::{Duration, Instant};
 use smallvec::SmallVec;
 use synod_paxos::{Invariants, Timer, holds};
 
-use super::outbox::{Outbox, Parcel};
-use super::view::View;
 use crate::bounded::BoundedQueue;
 use crate::env::folder::SLOWEST;
+use crate::host::outbox::{Outbox, Parcel};
+use crate::host::view::View;
 use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::status;
@@ -148,7 +148,7 @@ impl Report {
 
 impl DiskLatency {
     /// Updates the estimates of disk latency, and schedules the next measurement. The host calls this after each send.
-    pub(super) fn update(&mut self, view: View<'_>) {
+    pub(crate) fn update(&mut self, view: View<'_>) {
         self.follow(view.membership());
         self.refresh(view.now);
         // Do not measure until this role is admitted to the protocol: before that, nobody waits for its disk.
@@ -168,7 +168,7 @@ impl DiskLatency {
 
     /// Records the disk latency that an acceptor reports in a message header. Ignores the headers of leaders, because
     /// nobody waits for a leader's disk.
-    pub(super) fn on_header(&mut self, header: &Header, view: View<'_>) {
+    pub(crate) fn on_header(&mut self, header: &Header, view: View<'_>) {
         if has_acceptor(view.membership(), header.from) {
             let latency = Duration::from_millis(header.sync.into());
             self.add_report(header.from, latency, view.now);
@@ -177,7 +177,7 @@ impl DiskLatency {
 
     /// Announces to the leaders, at intervals, that this acceptor's disk is slow. Returns false, and sends nothing, unless
     /// this role is an admitted acceptor with a slow disk.
-    pub(super) fn announce(&mut self, view: View<'_>, out: &mut Outbox) -> bool {
+    pub(crate) fn announce(&mut self, view: View<'_>, out: &mut Outbox) -> bool {
         if self.own < SLOW || view.leader().is_some() || !view.is_admitted {
             self.announced_at = None;
         } else if self.announced_at.is_none_or(|at| view.now >= at + REFRESH) {
@@ -189,7 +189,7 @@ impl DiskLatency {
         self.is_announced()
     }
 
-    pub(super) fn is_announced(&self) -> bool {
+    pub(crate) fn is_announced(&self) -> bool {
         self.announced_at.is_some()
     }
 
@@ -230,7 +230,7 @@ impl DiskLatency {
     }
 
     /// Checks that the estimates of disk latency are recent, and agree with the measurements.
-    pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+    pub(crate) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
         self.syncs.invariants("too many syncs are remembered")?;
         let are_members = self.reports.keys().all(|peer| view.has_role(*peer));
         holds(are_members, "the disk of a former member counts")?;
@@ -299,7 +299,7 @@ impl DiskLatency {
     }
 
     /// Returns when to make an extra sync that only measures the disk; `None` if the disk is fast.
-    pub(super) fn next_probe(&self) -> Option<Instant> {
+    pub(crate) fn next_probe(&self) -> Option<Instant> {
         self.next_probe
     }
 

@@ -24,10 +24,10 @@ use synod_paxos::{
     AnyStateMachine, Ballot, Command, Instance, Invariants, Message, RequestId, Stance, holds,
 };
 
-use super::outbox::{Input, Outbox};
-use super::view::{Soundness, View};
 use crate::env::bell::wake;
 use crate::env::buggify::{Limit, Site};
+use crate::host::outbox::{Input, Outbox};
+use crate::host::view::{Soundness, View};
 use crate::storage::disk_machine::{OnDisk, Place};
 
 /// An unanswered local read (like Raft's ReadIndex request) is first retried after this timeout. The timeout doubles
@@ -204,7 +204,7 @@ impl Readers {
         readers
     }
 
-    pub(super) fn deadline(&self, view: View<'_>) -> Option<Instant> {
+    pub(crate) fn deadline(&self, view: View<'_>) -> Option<Instant> {
         let may_read = view.is_admitted && self.read.is_none() && !self.gathered.is_empty();
         if may_read || self.desk.has_orders.load(Ordering::SeqCst) {
             return Some(view.now);
@@ -214,7 +214,7 @@ impl Readers {
 
     /// Collects the application's new read requests. Then starts a ReadIndex round (a "local read") if one is needed,
     /// or retries the running round if it has timed out.
-    pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub(crate) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
         if self.desk.has_orders.load(Ordering::SeqCst) {
             self.take_orders();
             if self.sweeps_in == 0 {
@@ -285,7 +285,7 @@ impl Readers {
         self.waiting.retain(|_, orders| !orders.is_empty());
     }
 
-    pub(super) fn invariants(
+    pub(crate) fn invariants(
         &self,
         soundness: Soundness,
         began: Instant,
@@ -321,7 +321,7 @@ impl Readers {
 
     /// Answers each read request for which the state machine is now recent enough, with a read-only view of it. Fails
     /// all requests instead if the state machine has diverged from those of the other members.
-    pub(super) fn deliver(
+    pub(crate) fn deliver(
         &mut self,
         soundness: Soundness,
         time: Duration,

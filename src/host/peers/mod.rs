@@ -1,0 +1,4 @@
+//! Peers.
+
+pub mod neighbour;
+pub mod relays;
