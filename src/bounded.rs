@@ -57,10 +57,6 @@ impl<T, M: Measure<T>> BoundedQueue<T, M> {
         BoundedQueue { items: VecDeque::new(), weight: 0, max_weight, measure: PhantomData }
     }
 
-    pub fn weight(&self) -> usize {
-        self.weight
-    }
-
     pub fn is_overfull(&self) -> bool {
         self.weight > self.max_weight
     }
@@ -93,12 +89,6 @@ impl<T, M: Measure<T>> BoundedQueue<T, M> {
         Some(item)
     }
 
-    /// Removes all items, even if the caller does not read them.
-    pub fn drain(&mut self) -> impl Iterator<Item = T> {
-        self.weight = 0;
-        self.items.drain(..)
-    }
-
     pub fn clear(&mut self) {
         self.weight = 0;
         self.items.clear();
@@ -115,10 +105,6 @@ impl<T, M: Measure<T>> BoundedQueue<T, M> {
 }
 
 impl<T> BoundedQueue<T, Count> {
-    pub fn newest_mut(&mut self) -> Option<&mut T> {
-        self.items.back_mut()
-    }
-
     /// Removes the oldest item that equals this one.
     #[inline]
     pub fn remove(&mut self, item: &T)
@@ -158,7 +144,7 @@ mod tests {
         assert_eq!(queue.invariants("too long"), Err("too long"));
         assert_eq!(queue.pop_if(|_| true), Some("cc"));
         queue.push_if_room("g");
-        assert_eq!(queue.drain().collect::<String>(), "dddfg");
+        assert_eq!(queue.iter().copied().collect::<String>(), "dddfg");
         assert_eq!(queue.invariants("too long"), Ok(()));
     }
 }

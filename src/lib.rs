@@ -95,7 +95,6 @@ mod membership;
 #[path = "../model/mod.rs"]
 mod model;
 mod net;
-mod read_ahead;
 mod status;
 mod storage;
 mod system;
@@ -109,7 +108,7 @@ mod wire;
 pub use synod_machine::Machine;
 pub use synod_machine::batch::{KvCondition, KvExpiry, KvOperation, KvResult, MAX_BATCH};
 pub use synod_machine::kv::{KvCommand, KvReply, KvStore, MAX_ENTRY, TooLong};
-pub use synod_paxos::limits::MAX_JOINED as LARGEST_COMMAND;
+pub use synod_paxos::limits::LARGEST_COMMAND;
 pub use synod_paxos::{
     AcceptorId, Answer, AnyStateMachine, Ballot, ClientId, Context, Decree, Done, Instance,
     LeaderId, Limits, Outcome, Quorums, Rejected, RequestId, RestoreError, StateMachine, StoreFull,

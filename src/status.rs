@@ -71,6 +71,13 @@ pub struct BacklogReport {
     pub window: u64,
 }
 
+impl BacklogReport {
+    /// Returns true if the follower cannot apply the log up to `goal` soon.
+    pub fn is_far_from(self, goal: Instance) -> bool {
+        goal.0.saturating_sub(self.applied.0) > self.window.saturating_mul(2)
+    }
+}
+
 /// The [digest](crate::StateMachine::digest) of a leader's state after all decrees before the instance `at`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineDigest {

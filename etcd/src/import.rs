@@ -206,7 +206,7 @@ impl Importer {
             if size > synod::LARGEST_COMMAND - 1024 {
                 let key = shown(&version.key);
                 return Err(format!(
-                    "{key} has {size} bytes, but keys must be below 2 MiB: shorten it in etcd"
+                    "{key} has {size} bytes, but keys must be below 10 MiB: shorten it in etcd"
                 )
                 .into());
             }

@@ -78,7 +78,7 @@ pub struct Limits {
     quota_backend_bytes: i64,
     /// The size of the largest write
     #[arg(long, value_name = "BYTES", env = "ETCD_MAX_REQUEST_BYTES", default_value_t = 3 << 19)]
-    #[arg(value_parser = value_parser!(u32).range(1024..=synod::LARGEST_COMMAND as i64 - 1024))]
+    #[arg(value_parser = value_parser!(u32).range(1024..=synod::LARGEST_COMMAND as i64))]
     pub max_request_bytes: u32,
     /// The size of the largest response, and of all large ones that are not read yet. By default, one response may be as
     /// large as the quota, and several share 256 MiB

@@ -3,7 +3,7 @@
 use synod_checker::engine::observe::Judged;
 use synod_paxos::executor::Sessions;
 use synod_paxos::limits::MAX_COMMAND;
-use synod_paxos::pieces::{INCOMPLETE, PIECE, Piece};
+use synod_paxos::pieces::Piece;
 use synod_paxos::{
     Answer, AnyStateMachine, Context, Epoch, Executor, Instance, Members, Outcome, RestoreError,
     Snapshot, StateMachine,
@@ -17,8 +17,17 @@ pub(super) static LARGE: [u8; 40_000] = [7; 40_000];
 /// A command of two pieces, which have an [even stride](Piece::even_stride).
 pub(super) static EVEN: [u8; 70_000] = [7; 70_000];
 
+/// A whole command with the length and the shape of the last piece of [`LARGE`].
+pub(super) static LIKE_A_PIECE: [u8; 32 + MAX_COMMAND] = {
+    let mut command = [7; _];
+    let (offset, whole) = (LARGE.len() - MAX_COMMAND, LARGE.len());
+    let numbers = ((whole as u64) << 32 | offset as u64).to_le_bytes();
+    command.split_at_mut(24).1.split_at_mut(8).0.copy_from_slice(&numbers);
+    command
+};
+
 fn is_whole_large_command(size: u64) -> bool {
-    [LARGE.len(), EVEN.len()].contains(&(size as usize))
+    [LARGE.len(), EVEN.len(), LIKE_A_PIECE.len()].contains(&(size as usize))
 }
 
 /// Where a [`Tally`] keeps its state.
@@ -154,7 +163,7 @@ pub(super) fn half_applied(_: &Members, facts: &Facts) -> Judged<String> {
         let is_part = |size: u64| size >= MAX_COMMAND as u64 && !is_whole_large_command(size);
         let part = commands.iter().find(|[_, size]| is_part(*size));
         let words = |[at, size]: &[u64; 2]| {
-            let whole = if *size > PIECE as u64 { EVEN.len() } else { LARGE.len() };
+            let whole = if *size > LIKE_A_PIECE.len() as u64 { EVEN.len() } else { LARGE.len() };
             format!("{leader} has applied {size} of {whole} bytes at {at}")
         };
         (!commands.is_empty()).then(|| part.map(words))
@@ -205,14 +214,6 @@ pub(super) fn read_is_ahead(_: &Members, facts: &Facts) -> Judged<String> {
         Some(later.map(|[at, _]| {
             format!("{id} is answered from the log below {end}, with the command of {at}")
         }))
-    });
-    each.collect()
-}
-
-pub(super) fn piece_is_dropped(_: &Members, facts: &Facts) -> Judged<String> {
-    let each = facts.iter().filter_map(|fact| {
-        let Fact::Answered(id, done) = fact else { return None };
-        Some((done.answer == INCOMPLETE).then(|| format!("{id} is a last piece without effect")))
     });
     each.collect()
 }

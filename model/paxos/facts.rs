@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use stateright::actor::Id;
 use synod_paxos::leader::{self, Stance};
-use synod_paxos::pieces::Piece;
 use synod_paxos::{
     Acceptor, AcceptorId, Ballot, ClientId, Command, Decree, DiskId, Done, Epoch, Executor, Handle,
     Instance, Leader, LeaderId, Members, Message, Outcome, Record, Refusal, RequestId, Role,
@@ -147,8 +146,6 @@ pub enum Fact {
     /// This command was submitted by a leader that campaigns again whenever it hears from no other leader.
     Insisted(Command),
     Requested(RequestId),
-    /// A client has sent a piece of this large command. Until its last piece is sent, it has the name of their label.
-    SentInPart(RequestName),
     Answered(RequestId, Done),
     Refused(RequestId, Refusal),
     /// A client believes that one of its requests has this outcome.
@@ -477,20 +474,10 @@ fn said_by(acceptor: Option<AcceptorId>, message: &Message, topics: &[Topic]) ->
                 shown(Topic::Shown, tally.map(|tally| Fact::Showed(*id, done.instance, tally))),
             ]
         }
-        Message::Request(command) => {
-            let requested = match Piece::decode(&command.payload) {
-                // A client has no outcome for the pieces before the last one.
-                Some(piece) if !piece.is_last() => {
-                    let (number, sequence) = piece.label;
-                    Fact::SentInPart(RequestName { number, sequence })
-                }
-                _ => Fact::Requested(command.id),
-            };
-            [
-                shown(Topic::Submitted, Some(Fact::Submitted(command.clone()))),
-                shown(Topic::Requested, Some(requested)),
-            ]
-        }
+        Message::Request(command) => [
+            shown(Topic::Submitted, Some(Fact::Submitted(command.clone()))),
+            shown(Topic::Requested, Some(Fact::Requested(command.id))),
+        ],
         Message::Reply { id, done } => {
             [shown(Topic::Answered, Some(Fact::Answered(*id, done.clone()))), None]
         }

@@ -368,7 +368,6 @@ pub(super) fn unknown_but_never_sent(_: &Members, facts: &Facts) -> Judged<Strin
         let Outcome::Unknown(why) = outcome else { return None };
         let mut requests = facts.iter().filter_map(|fact| match fact {
             Fact::Requested(id) => Some(RequestName::from(*id)),
-            Fact::SentInPart(name) => Some(*name),
             _ => None,
         });
         let mut own = settled(facts).filter(|(who, which, _)| (*who, *which) == (asker, name));

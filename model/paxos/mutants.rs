@@ -617,7 +617,7 @@ fn page_of_votes(learner: &Learner, from: Instance, _: Instance, _: usize) -> Bl
 
 fn answer_at_once(executor: &Executor, id: RequestId) -> Option<Message> {
     let position = executor.applied().len() as u64;
-    let done = Done { instance: Instance(position), position, answer: Answer::TooLong(0) };
+    let done = Done { instance: Instance(position), position, answer: Answer::Reply([].into()) };
     (PAXOS.answer)(executor, id).or(Some(Message::Reply { id, done }))
 }
 
@@ -627,7 +627,7 @@ fn answer_as_proposed(state: &leader::State, id: RequestId, primary: Option<Lead
     let Some(Vote { instance, .. }) = open.iter().flat_map(Batch::votes).find(is_it) else {
         return (PAXOS.abandoned)(state, id, primary);
     };
-    let (position, answer) = (state.executor().count(), Answer::TooLong(0));
+    let (position, answer) = (state.executor().count(), Answer::Reply([].into()));
     Message::Reply { id, done: Done { instance, position, answer } }
 }
 
@@ -871,7 +871,7 @@ const ON_DISK: Mutant = Mutant {
     ..SOUND
 };
 
-pub static APPLICATIONS: [Mutant; 12] = [
+pub static APPLICATIONS: [Mutant; 13] = [
     Mutant {
         name: "backlog-skipped",
         fault: "a leader skips the commands for which a step has no time",
@@ -928,6 +928,14 @@ pub static APPLICATIONS: [Mutant; 12] = [
         rules: Rules { is_joined: |_, _| true, ..PAXOS },
         system: "member-lost-piece",
         property: "half a command is never applied",
+        ..SOUND
+    },
+    Mutant {
+        name: "command-as-a-piece",
+        fault: "a command that looks like a piece gets no mark",
+        rules: Rules { payload_of: |command| command, ..PAXOS },
+        system: "member-large-command",
+        property: "rejected is never done",
         ..SOUND
     },
     Mutant {

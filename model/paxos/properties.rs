@@ -8,9 +8,7 @@ use std::fmt;
 use synod_checker::engine::observe::{Judged, Scope};
 use synod_paxos::Members;
 
-use super::application::{
-    done_but_missing, half_applied, not_once, piece_is_dropped, read_is_ahead,
-};
+use super::application::{done_but_missing, half_applied, not_once, read_is_ahead};
 use super::epochs::{
     self, begun_wrongly, has_later, learner_campaigns, next_epoch_decides, strays_from_the_chain,
     void_chosen,
@@ -193,7 +191,7 @@ impl Property {
 
 /// All properties of the protocol. Every system is checked against all properties of kind [`Kind::Always`]. Properties
 /// about snapshots or epochs apply only to systems that have them.
-pub static PROPERTIES: [Property; 58] = [
+pub static PROPERTIES: [Property; 57] = [
     Property::new("one value per instance", Kind::Always, &[Topic::Cast], two_values_chosen),
     Property::new(
         "only what is chosen is learned",
@@ -414,7 +412,6 @@ pub static PROPERTIES: [Property; 58] = [
         done_but_missing,
     ),
     Property::of_each("a read shows the log up to its instance", &[Topic::Shown], read_is_ahead),
-    Property::new("a piece is dropped", Kind::Sometimes, &[Topic::Answered], piece_is_dropped),
     Property::new(
         "a primary can still lose its quorum",
         Kind::AlwaysReachable,

@@ -78,7 +78,7 @@ fn rules_may_matter(mutant: &Mutant, Scenario { cluster, load, .. }: &Scenario) 
         _ if mutant.name == "applies-past-close" => {
             cluster.has_spares() && cluster.slowest_apply() >= SLICE
         }
-        _ if mutant.name == "pieces-left-out" => load.mix.has_pieces,
+        _ if mutant.name == "command-as-a-piece" => load.mix.has_large,
         "member-local-read" => cluster.has_readers,
         "member-on-disk" => cluster.program.features().on_disk,
         "member-learner" | "member-successor" => load.has_learners,

@@ -43,7 +43,7 @@ pub enum ShellFault {
     UnboundedQueue,
     /// A leader does not tell clients that it cannot write a snapshot for a backup.
     FailureUntold,
-    /// A snapshot disappears while another leader fetches it.
+    /// A snapshot cannot be read any more while another leader fetches it.
     FetchedRemoved,
     /// Leaders do not compare the panics of their state machines.
     PanicsUncompared,
@@ -51,8 +51,8 @@ pub enum ShellFault {
     UnboundedSteps,
     /// A role sends nothing while its turn is held up.
     NoKeepAlive,
-    /// The transport never says that it is done with a frame, so the host drops all its repetitions.
-    TicketKept,
+    /// No probe is answered, so a cursor never goes back.
+    ProbesLost,
     /// The host drops all messages of this kind.
     Withheld(Repeatable),
     /// At a port that both roles share, only the acceptor gets the frames that name no role.
@@ -61,7 +61,7 @@ pub enum ShellFault {
     AnyCertificate,
     /// A member sends only to the address at which it expects a peer.
     CallsIgnored,
-    /// The host repeats what is under way.
+    /// The host repeats the replies that are on their way.
     #[cfg_attr(not(test), allow(dead_code))]
     RepeatsUnderway,
     /// A leader takes no turn while its reader visits the acceptor.
@@ -221,9 +221,9 @@ pub static SHELL_MUTANTS: &[ShellMutant] = &[
         ShellFault::NoKeepAlive,
     ),
     mutant(
-        "ticket-kept",
-        "what QUIC has lost counts as under way for ever, and is never repeated",
-        ShellFault::TicketKept,
+        "probes-lost",
+        "what the network has lost counts as on its way for ever, and is never repeated",
+        ShellFault::ProbesLost,
     ),
     mutant(
         "questions-withheld",

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use synod_machine::Machine;
 use synod_machine::kv::KvStore;
 use synod_paxos::AnyStateMachine;
-use synod_paxos::limits::{MAX_COMMAND, MAX_JOINED};
+use synod_paxos::limits::{LARGEST_COMMAND, MAX_COMMAND};
 
 use super::{command, main_of};
 use crate::advice::{ADVISER, Remedy};
@@ -39,7 +39,7 @@ changes. If no leader has kept instances that belong into the output, a line wit
 place. Without --follow, the exit code is then 1.
 
 With --json, the output has one object for each instance. The field `operation` is \"propose\", \"piece\" for a part of a \
-large command, or \"no-op\". The field `bytes` has the command: a string if it is UTF-8, and {\"hex\": \"00ff\"} \
+large command of version 0.1, or \"no-op\". The field `bytes` has the command: a string if it is UTF-8, and {\"hex\": \"00ff\"} \
 otherwise. The field `applied` is false for a no-op, and for a command that was already applied in an earlier instance. \
 A `KvCommand` is shown with its keys, because a state machine may wrap `KvStore`.";
 const ABOUT_PREFIX: &str = "For a state machine that wraps `KvStore`: print only the commands that may change keys with this prefix";
@@ -247,7 +247,7 @@ impl Application {
 
     /// The size of the largest command that is worth sending. The cluster's limit depends on its active version.
     pub(super) fn max_command(&self) -> usize {
-        if self.has_own_commands() { MAX_JOINED } else { MAX_COMMAND }
+        if self.has_own_commands() { LARGEST_COMMAND } else { MAX_COMMAND }
     }
 
     /// Returns `None` for `synod` itself, which runs the state machine that the cluster's file names.
@@ -380,6 +380,6 @@ mod tests {
             );
         }
         let own = application();
-        assert_eq!((own.shown_as(&config), own.max_command()), (Machine::Ledger, 2 << 20));
+        assert_eq!((own.shown_as(&config), own.max_command()), (Machine::Ledger, 10 << 20));
     }
 }

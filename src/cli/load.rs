@@ -41,7 +41,7 @@ pub(super) struct Args {
     /// The number of puts or reads.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
     commands: u64,
-    /// The size of each value, in bytes. The key-value store takes about 32,000. With --open-loop, it may be up to 2 MiB,
+    /// The size of each value, in bytes. The key-value store takes about 32,000. With --open-loop, it may be up to 10 MiB,
     /// for a state machine that takes large commands.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=MAX_LARGE_VALUE as i64))]
     value: u32,

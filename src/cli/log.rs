@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use synod_machine::Machine;
 use synod_machine::batch::{KvCondition, KvOperation};
 use synod_machine::kv::KvCommand;
-use synod_paxos::pieces::Piece;
+use synod_paxos::pieces::{Payload, Piece};
 use synod_paxos::{Decree, Instance};
 
 use super::bytes::{JsonBytes, word};
@@ -269,7 +269,7 @@ enum Shown<'d> {
         command: String,
         operations: Vec<Part>,
     },
-    /// A part of a large command, which is applied with its last part.
+    /// A part of a large command that version 0.1 has stored. It is applied with its last part.
     Piece {
         operation: &'static str,
         command: (),
@@ -432,21 +432,21 @@ impl<'d> Line<'d> {
     /// Describes a decree. `machine` is the state machine that the cluster replicates.
     fn new(machine: Machine, instance: u64, decree: &'d Decree, applied: bool) -> Line<'d> {
         let command = decree.command();
-        let shown = match command.map(|command| &*command.payload) {
+        let shown = match command.map(|command| Payload::decode(&command.payload)) {
             None => Shown::NoOp { operation: "no-op", command: () },
-            Some(bytes)
-                if let Some(Piece { label, offset, whole, bytes }) = Piece::decode(bytes) =>
-            {
+            Some(Payload::Piece(Piece { label, offset, whole, bytes })) => {
                 let label = format!("{:032x}.{}", label.0, label.1);
                 Shown::Piece { operation: "piece", command: (), label, offset, size: whole, bytes }
             }
-            Some(bytes) => match KvCommand::decode(bytes).filter(|_| machine == Machine::Kv) {
-                Some(command) => Shown::Kv(command),
-                None => match KvOperation::decode(bytes).filter(|_| machine == Machine::Kv) {
-                    Some(batch) => Shown::batch(batch.iter().map(Part::of).collect()),
-                    None => Shown::Bytes { operation: "propose", bytes, command: bytes },
-                },
-            },
+            Some(Payload::Command(bytes)) => {
+                match KvCommand::decode(bytes).filter(|_| machine == Machine::Kv) {
+                    Some(command) => Shown::Kv(command),
+                    None => match KvOperation::decode(bytes).filter(|_| machine == Machine::Kv) {
+                        Some(batch) => Shown::batch(batch.iter().map(Part::of).collect()),
+                        None => Shown::Bytes { operation: "propose", bytes, command: bytes },
+                    },
+                }
+            }
         };
         let request = command.map(|command| RequestName(command.id).to_string());
         Line { instance, applied, request, shown }

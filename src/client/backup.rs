@@ -14,7 +14,6 @@ use super::net::{Inbox, Net};
 use super::status_client::{Endpoint, StatusClient, StatusError};
 use crate::config::ClusterConfig;
 use crate::env::LONGEST;
-use crate::env::buggify::Buggify;
 use crate::env::folder::{Directory, Folder, Medium, UNFINISHED};
 use crate::membership::identity::shown;
 use crate::membership::party::Party;
@@ -207,7 +206,6 @@ pub struct Download {
     gives_up_at: Instant,
     /// The first instance that the leader does not know; `None` if the leader knows enough.
     behind: Option<Instance>,
-    buggify: Buggify,
 }
 
 impl Download {
@@ -226,12 +224,7 @@ impl Download {
             within,
             gives_up_at: now + within,
             behind: None,
-            buggify: Buggify::NONE,
         }
-    }
-
-    pub(crate) fn buggified(self, buggify: Buggify) -> Self {
-        Download { buggify, ..self }
     }
 
     pub(crate) fn is_whole(&self) -> bool {
@@ -255,7 +248,7 @@ impl Download {
             )));
         }
         if let Some(fetch) = &mut self.fetch {
-            return Ok(fetch.next_question(now));
+            return Ok(fetch.next_message(now));
         }
         if now < self.asks_at {
             return Ok(None);
@@ -292,14 +285,13 @@ impl Download {
             // A late answer to an earlier backup may offer a state that lacks acknowledged commands.
             (Transfer::Offer { until, bytes }, None) if until >= self.below => {
                 let file = self.file.take();
-                let fetch = file.map(|file| Fetch::new(until, bytes, file, Id::default(), now));
-                self.fetch = fetch.map(|fetch| fetch.buggified(self.buggify));
+                self.fetch = file.map(|file| Fetch::new(until, bytes, file, Id::default(), now));
                 true
             }
-            (Transfer::Piece { until, at, bytes }, Some(fetch)) if until == fetch.until() => {
+            (transfer, Some(fetch)) => {
                 let before = fetch.has_come();
                 let failed = |source| BackupError::File { path: self.path.clone(), source };
-                fetch.add(at, &bytes, now).map_err(failed)?;
+                fetch.hear(fetch.from(), &transfer, now).map_err(failed)?;
                 fetch.has_come() > before
             }
             _ => false,

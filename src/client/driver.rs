@@ -33,10 +33,9 @@ use std::time::{Duration, Instant};
 
 use synod_base::queue_map::QueueMap;
 use synod_base::table::Table;
-use synod_paxos::limits::MAX_COMMAND;
 use synod_paxos::{
-    Asking, Handle, LeaderId, Message, Outcome, PieceSettings, Refusal, Rejected, RequestId,
-    Session, Settled, StoreFull,
+    Asking, Handle, LeaderId, Message, Outcome, Refusal, Rejected, RequestId, Session, Settled,
+    StoreFull,
 };
 use thiserror::Error;
 
@@ -58,9 +57,6 @@ use crate::wire::{Kind, Opened, WireError};
 /// clients fill the leaders' memory. A new lease costs one round trip.
 const IDLE: Limit<Duration> =
     Limit::new(Duration::from_secs(1), Site::ShortIdleness, Duration::from_millis(1));
-
-/// See [`PieceSettings::at_once`].
-const PIECES_AT_ONCE: Limit = Limit::new(PieceSettings::USUAL.at_once, Site::OnePiece, 1);
 
 /// A failover takes at most about this many election timeouts. Clients back off only after that.
 const FAILOVER_ELECTIONS: u32 = 4;
@@ -219,12 +215,7 @@ impl Driver {
         let all = (0..leaders as u16).map(LeaderId);
         let first = all.into_iter().find(|leader| self.net.knows(Party::Leader(*leader)));
         let first = first.unwrap_or_default();
-        let buggify = self.net.environment().buggify();
-        let pieces = PieceSettings {
-            at_once: buggify.limit(PIECES_AT_ONCE),
-            loses_pieces: buggify.has(Site::LostPieces),
-        };
-        Ok(Session::new(number, first, leaders, self.window).with_piece_settings(pieces))
+        Ok(Session::new(number, first, leaders, self.window))
     }
 
     /// The session with this key. Returns `None` if the key belongs to another driver.
@@ -654,15 +645,6 @@ impl Driver {
         if let Outcome::Done(_) = &settled.outcome {
             self.retry_timeout.observe(took, wait.admitted_at, now);
             backlog.observe(wait.admitted_at, took, now);
-        } else if wait.bytes > MAX_COMMAND + REQUEST_OVERHEAD {
-            // The session does not name the pieces that it has given up.
-            let is_given_up = |(owner, id): &(SessionKey, RequestId)| {
-                *owner == key && !driven.session.awaits(*id)
-            };
-            let pieces: Vec<_> = self.flow.unanswered().filter(is_given_up).collect();
-            for (_, id) in pieces {
-                self.flow.forget(id);
-            }
         } else if let Some(id) = settled.id {
             self.flow.forget(id);
         }
@@ -894,8 +876,7 @@ struct Wait {
 impl Wait {
     /// Describes a command of this length that a session gets now.
     fn new(now: Instant, deadline: Instant, length: usize) -> Self {
-        // Only some pieces of a large command are under way at a time.
-        let bytes = length.min(PIECES_AT_ONCE.usual * MAX_COMMAND) + REQUEST_OVERHEAD;
+        let bytes = length + REQUEST_OVERHEAD;
         Wait { alias: None, asked_at: now, admitted_at: now, deadline, is_read: false, bytes }
     }
 }

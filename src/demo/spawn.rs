@@ -12,6 +12,8 @@ use std::time::Duration;
 use std::{io, thread};
 
 use stateright::actor::{Actor, Command, Id, Out};
+use synod_base::codec::EncodeError;
+use synod_paxos::limits::MAX_DATAGRAM;
 use synod_paxos::{Message, State, Storage, Timer};
 
 use crate::host::actor::HostedActor;
@@ -85,6 +87,15 @@ impl<A: HostedActor> Actor for Lasting<A> {
     }
 }
 
+/// Encodes a message for plain UDP, which carries no large command.
+fn as_datagram(message: &Message) -> Result<Vec<u8>, WireError> {
+    let frame = wire::encode_one(Header::NOBODYS, message)?;
+    if frame.len() > MAX_DATAGRAM {
+        return Err(EncodeError::TooLong(MAX_DATAGRAM).into());
+    }
+    Ok(frame)
+}
+
 /// Runs an actor at the address that its id encodes, until the process ends, because this runtime cannot be stopped.
 ///
 /// The actor must save nothing. Stateright's `spawn` truncates its files in place, never syncs them, and treats an
@@ -94,7 +105,7 @@ pub(super) fn spawn<A: HostedActor>(id: Id, actor: A) -> io::Result<()> {
     let body = move || {
         loop {
             let _ = stateright::actor::spawn(
-                |message| wire::encode_one(Header::NOBODYS, message),
+                as_datagram,
                 |bytes| wire::open(bytes)?.message(),
                 |_| Err(WireError::NoStorage),
                 |_| Err(WireError::NoStorage),

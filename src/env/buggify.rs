@@ -73,8 +73,8 @@ sites! {
     EarlyAbandonment,
     /// A machine may open few sessions in a period.
     FewOpens,
-    /// A member remembers few proposals, so references to them are lost.
-    FewProposals,
+    /// A follower waits for its own acceptor only until the next heartbeat.
+    HastyFollowers,
     /// A primary remembers one range of votes for each acceptor.
     OneVoteRange,
     /// Few chosen bytes wait for their announcement.
@@ -133,10 +133,6 @@ sites! {
     RefusedSends,
     /// An idle session gives up its lease at once.
     ShortIdleness,
-    /// One piece of a large command is under way at a time.
-    OnePiece,
-    /// A piece of a large command is missing at the first attempt, as if the leaders had evicted it.
-    LostPieces,
 }
 
 const _: () = assert!(Site::ALL.len() <= u64::BITS as usize);

@@ -37,6 +37,15 @@ pub trait Medium: Debug + Send {
     fn sync(&mut self) -> io::Result<()>;
 }
 
+/// A file that stays readable if its name is removed.
+pub trait OpenFile: Debug + Send + Sync {
+    /// The size that the file has had when it was opened, in bytes.
+    fn length(&self) -> u64;
+
+    /// Reads up to `most` bytes from an offset on. Returns fewer at the end of the file.
+    fn read_at(&self, from: u64, most: usize) -> io::Result<Vec<u8>>;
+}
+
 /// A folder of files. If files are created, renamed or deleted, a power cut may undo these changes until the next
 /// [`sync`](Folder::sync).
 pub trait Folder: Debug + Send {
@@ -58,6 +67,8 @@ pub trait Folder: Debug + Send {
     fn length(&self, name: &str) -> io::Result<u64> {
         Ok(self.read(name, usize::MAX)?.len() as u64)
     }
+
+    fn open_to_read(&self, name: &str) -> io::Result<Box<dyn OpenFile>>;
 
     /// Creates an empty file, or truncates the file if it exists.
     fn make(&mut self, name: &str) -> io::Result<Box<dyn Medium>>;
@@ -268,10 +279,12 @@ impl Folder for Directory {
     }
 
     fn read_part(&self, name: &str, from: u64, most: usize) -> io::Result<Vec<u8>> {
-        let (mut file, mut bytes) = (File::open(self.path.join(name))?, Vec::with_capacity(most));
-        file.seek(SeekFrom::Start(from))?;
-        file.take(most as u64).read_to_end(&mut bytes)?;
-        Ok(bytes)
+        read_at(&File::open(self.path.join(name))?, from, most)
+    }
+
+    fn open_to_read(&self, name: &str) -> io::Result<Box<dyn OpenFile>> {
+        let file = File::open(self.path.join(name))?;
+        Ok(Box::new(SystemFile { length: file.metadata()?.len(), file }))
     }
 
     fn length(&self, name: &str) -> io::Result<u64> {
@@ -311,6 +324,29 @@ impl Folder for Directory {
     fn maker(&self) -> Box<dyn Maker> {
         Box::new(Helper::default())
     }
+}
+
+#[derive(Debug)]
+struct SystemFile {
+    file: File,
+    length: u64,
+}
+
+impl OpenFile for SystemFile {
+    fn length(&self) -> u64 {
+        self.length
+    }
+
+    fn read_at(&self, from: u64, most: usize) -> io::Result<Vec<u8>> {
+        read_at(&self.file, from, most)
+    }
+}
+
+fn read_at(mut file: &File, from: u64, most: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(most);
+    file.seek(SeekFrom::Start(from))?;
+    file.take(most as u64).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 impl Medium for File {

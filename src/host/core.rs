@@ -2,9 +2,6 @@
 //! host calls the actor.
 //!
 //! The actor's writes, messages and timers are only queued in the outbox, so this file does no I/O for the actor.
-//!
-//! A **role** is the leader or the acceptor of a member. After each start, a role is **admitted** to the protocol once its
-//! peers have confirmed that its journal is up to date.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -15,6 +12,7 @@ use synod_paxos::{Message, State, Storage, Timer};
 
 use super::actor::HostedActor;
 use super::clients::repeated_reads::RepeatedReads;
+use super::events::Heard;
 use super::invariants::Saved;
 use super::liveness::keep_alive::KeepAlive;
 use super::liveness::time_slice::TimeSlice;
@@ -156,11 +154,6 @@ impl<A: HostedActor> Core<A> {
                 return;
             }
             Input::Requests(src, [request]) if repeated_reads.is_copy(src, request.id) => return,
-            Input::Message(src, Message::Request(request))
-                if repeated_reads.is_copy(src, request.id) =>
-            {
-                return;
-            }
             Input::Requests(src, requests) => {
                 if let Some(request) = requests.first() {
                     recorder.hear_request(src, *request);
@@ -168,7 +161,11 @@ impl<A: HostedActor> Core<A> {
                 actor.on_requests(state, src, requests, &mut out);
             }
             Input::Message(src, message) => {
-                self.lag.hear(&message);
+                match Heard::of(&message) {
+                    Heard::Request(id) if repeated_reads.is_copy(src, id) => return,
+                    Heard::Heartbeat(end) => self.lag.on_heartbeat(end),
+                    _ => {}
+                }
                 recorder.hear(src, &message);
                 actor.on_admitted(state, src, message, &mut out);
             }

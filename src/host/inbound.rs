@@ -1,7 +1,7 @@
 //! Checks and decodes the datagrams that a role (a leader or an acceptor) receives. This first stage of the host never
 //! calls the protocol's code.
 //!
-//! A **frame** is a header with its messages. For each frame, this module checks the protocol version, the rights of the
+//! For each frame, this module checks the protocol version, the rights of the
 //! sender's key, and the addressee.
 //!
 //! Each client also has a **budget** for each turn of the host (one pass over the waiting
@@ -14,6 +14,7 @@ use ahash::AHashMap;
 use stateright::actor::Id;
 use synod_paxos::{CommandRef, Invariants, Message, holds};
 
+use super::events::Heard;
 use super::membership::handshake::Handshake;
 use super::outbox::{Origin, Outbox, Parcel};
 use super::view::View;
@@ -25,11 +26,11 @@ use crate::storage::snapshots::Transfer;
 use crate::wire::datagram::Datagram;
 use crate::wire::gossip::GossipMessage;
 use crate::wire::keys::Access;
+use crate::wire::log::LogMessage;
 use crate::wire::notice::Notice;
-use crate::wire::reference::Reference;
 use crate::wire::{Header, Kind, Opened, WireError, open, requests};
 
-/// How much work one client may cause in one iteration of the event loop. Opening a session costs 1, and a query costs
+/// How much work one client may cause in one turn. Opening a session costs 1, and a query costs
 /// [`QUERY_COST`]. Commands and reads cost nothing here, because they have their own limits.
 const CLIENT_BUDGET: Limit = Limit::new(4096, Site::FewQuestions, 2 * QUERY_COST);
 
@@ -55,7 +56,7 @@ pub enum Content<'a> {
     /// borrowed from the datagram, which saves a copy.
     Requests(Vec<CommandRef<'a>>),
     Messages(Vec<Message>),
-    References(Vec<Reference>),
+    Log(Vec<LogMessage>),
     StatusRequest(StatusRequest),
     Report(Report),
     Handshake(Handshake),
@@ -69,7 +70,7 @@ pub enum Content<'a> {
 /// The stage of the host that checks and decodes received datagrams.
 #[derive(Debug)]
 pub struct Inbound {
-    /// How much of its [`CLIENT_BUDGET`] each client has spent in this iteration of the event loop.
+    /// How much of its [`CLIENT_BUDGET`] each client has spent in this turn.
     spent: AHashMap<Id, usize>,
     /// Limits how often clients are told that they have reached the wrong cluster or addressee.
     notices_to_clients: RateLimit,
@@ -96,7 +97,7 @@ impl Inbound {
         self.spent.clear();
     }
 
-    /// Drops all further datagrams of `client` in this iteration of the event loop, by using up its work budget.
+    /// Drops all further datagrams of `client` in this turn, by using up its work budget.
     pub fn exhaust(&mut self, client: Id, out: &mut Outbox) {
         self.spent.insert(client, CLIENT_BUDGET.usual);
         out.tally.beyond_share += 1;
@@ -192,9 +193,8 @@ impl Inbound {
         }
         let Some(mut content) = self.decode(opened, view, out)? else { return Ok(None) };
         if is_client && let Content::Messages(messages) = &mut content {
-            messages.retain(|message| match message {
-                Message::Open { .. } => self.try_spend(src, 1, view, out),
-                _ => true,
+            messages.retain(|message| {
+                Heard::of(message) != Heard::Open || self.try_spend(src, 1, view, out)
             });
         }
         Ok(Some(Arrival { header, src, is_behind, content }))
@@ -218,7 +218,7 @@ impl Inbound {
                     Content::Messages(opened.messages()?)
                 }
             }
-            (Kind::References, _) => Content::References(opened.messages()?),
+            (Kind::Log, Party::Leader(_) | Party::Acceptor(_)) => Content::Log(opened.messages()?),
             (Kind::StatusRequest, _) => Content::StatusRequest(opened.message()?),
             (Kind::Handshake, _) => Content::Handshake(opened.message()?),
             (Kind::Gossip, _) => Content::Gossip(opened.message()?),
@@ -228,7 +228,10 @@ impl Inbound {
             (Kind::Report, Party::Leader(_) | Party::Acceptor(_)) => {
                 Content::Report(opened.message()?)
             }
-            (kind @ (Kind::Report | Kind::Notice | Kind::Transfer | Kind::Receipts), from) => {
+            (
+                kind @ (Kind::Log | Kind::Report | Kind::Notice | Kind::Transfer | Kind::Receipts),
+                from,
+            ) => {
                 out.reject(from, &kind);
                 return Ok(None);
             }
@@ -236,7 +239,7 @@ impl Inbound {
         Ok(Some(content))
     }
 
-    /// Charges `cost` to the client's work budget for this iteration of the event loop. If the budget was already used
+    /// Charges `cost` to the client's work budget for this turn. If the budget was already used
     /// up, counts a dropped request and returns false.
     fn try_spend(&mut self, client: Id, cost: usize, view: View<'_>, out: &mut Outbox) -> bool {
         if self.spent.get(&client).is_some_and(|spent| *spent >= view.limit(CLIENT_BUDGET)) {

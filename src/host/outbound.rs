@@ -1,28 +1,28 @@
-//! Carries out the effects that are queued in the outbox: saves records, sends messages, and sets timers.
+//! Carries out the effects in the outbox: saves the records, and sends the messages in frames.
 //!
-//! No other part of the host writes to the journal, the network or the timers. This module makes no decisions.
+//! No other part of the host writes to the journal or to the network.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
-use synod_paxos::{Invariants, Timer};
+use synod_paxos::Invariants;
 
+use super::clients::replies::Replies;
 use super::clients::wide_clients::WideClients;
-use super::liveness::disk_latency::DiskLatency;
-use super::liveness::timers::Timers;
+use super::liveness::timeouts::Way;
 use super::outbox::{Origin, Outbox, Parcel, To};
 use super::peers::neighbour::Neighbour;
 use super::stop::Stop;
-use super::underway::{NetworkDelay, Underway};
 use super::view::View;
 use crate::env::counters::Counters;
 use crate::membership::party::{Party, channel_of, on_channel};
 use crate::net::local::{self, RoleEnd};
-use crate::net::quic::{Packets, Ticket};
+use crate::net::quic::{Class, Packets};
 use crate::net::udp::{Network, Transport};
 use crate::storage::journal::{Journal, JournalStats};
+use crate::storage::snapshots::Transfer;
 use crate::wire::datagram::Datagram;
 use crate::wire::gossip::GossipMessage;
 use crate::wire::{Frame, Framed, Header, Width, WireError, encode_one};
@@ -33,14 +33,16 @@ const NETWORK_CACHE_TIME: Duration = Duration::from_secs(1);
 /// The queue of outgoing messages keeps memory for this many messages, and frees the rest after a burst.
 const KEPT_CAPACITY: usize = 1024;
 
-/// So many messages with log entries for one peer are a burst, as after an election.
-const BURST: usize = 32;
-
 #[derive(Debug)]
 pub struct Outbound<T, J> {
     pub journal: J,
     transport: T,
-    timers: Timers,
+    /// A random number that changes at each start of the role, so that peers notice the start.
+    incarnation: u32,
+    /// The latency of this member's disk, which each header tells.
+    pub(super) sync_millis: u16,
+    pub(super) wide_clients: WideClients,
+    replies: Replies,
     neighbour: Neighbour,
     pub(super) local: RoleEnd,
     /// What the transport was last told about where each role calls from.
@@ -58,35 +60,26 @@ pub(super) struct JournalSync {
     pub(super) ended: Instant,
 }
 
-/// The values from other parts of the host that determine the header and the size of an outgoing frame (a batch of
-/// messages).
-#[derive(Clone, Copy)]
-pub(super) struct Framing<'a> {
-    /// A random id that changes at each restart of this role (a leader or an acceptor), so that peers notice the restart.
-    pub(super) incarnation: u32,
-    /// The latency of this member's disk, in milliseconds.
-    pub(super) sync_millis: u16,
-    pub(super) wide_clients: &'a WideClients,
-    pub(super) underway: &'a Underway,
-}
-
 impl<T: Transport, J: Journal> Outbound<T, J> {
     pub(super) fn new(
         journal: J,
         transport: T,
-        neighbour: Neighbour,
-        local: RoleEnd,
-        now: Instant,
+        (neighbour, local): (Neighbour, RoleEnd),
+        incarnation: u32,
+        view: View<'_>,
     ) -> Self {
         Outbound {
             journal,
-            timers: Timers::default(),
+            incarnation,
+            sync_millis: 0,
+            wide_clients: WideClients::new(view),
+            replies: Replies::default(),
             neighbour,
             local,
             callers: BTreeMap::new(),
             last_sync: None,
             network: transport.network(),
-            network_read_at: now,
+            network_read_at: view.now,
             transport,
         }
     }
@@ -117,62 +110,60 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         Ok(self.last_sync)
     }
 
-    /// Sends all that is queued: first the Paxos messages whose commands are left out (`references`), then the full
-    /// Paxos messages, then the messages of the services (`receipts` and `parcels`).
-    pub(super) fn send(&mut self, outbox: &mut Outbox, framing: Framing<'_>, view: View<'_>) {
-        let Outbox { references, messages, receipts, parcels, counters, .. } = outbox;
+    /// Sends all messages. Those of the log go first: a peer that heard a heartbeat before them would ask for them.
+    pub(super) fn send(&mut self, outbox: &mut Outbox, view: View<'_>) {
+        let Outbox { shipments, messages, receipts, parcels, counters, .. } = outbox;
         self.neighbour.publish_identity(view);
-        self.send_bundled(references, framing, view, counters);
-        let heartbeats = framing.underway.take_heartbeats(messages);
-        self.send_bundled(messages, framing, view, counters);
-        for (to, heartbeat) in heartbeats {
-            let frame = encode_one(self.header(to, framing, view), &heartbeat);
-            self.transmit(to, frame, None, counters);
-        }
-        self.send_bundled(receipts, framing, view, counters);
+        self.replies.drop_repeated(messages, |to| self.transport.round_trip(to), view.now);
+        self.send_bundled(&mut shipments.live, Some(Class::Live), view, counters);
+        self.send_bundled(&mut shipments.bulk, Some(Class::Bulk), view, counters);
+        self.send_bundled(messages, None, view, counters);
+        self.replies.on_sent();
+        self.send_bundled(receipts, None, view, counters);
         for (to, parcel) in parcels.drain(..) {
-            let to = match to {
-                To::Id(id) => id,
-                To::Origin(Origin { address, channel }) => on_channel(self.id(address), channel),
-            };
-            let addressed = self.header(to, framing, view);
-            let Header { incarnation, channel, .. } = addressed;
-            let frame = match &parcel {
-                Parcel::StatusRequest(request) => encode_one(addressed, request),
-                Parcel::Report(report) => encode_one(addressed, report),
-                Parcel::Transfer(transfer) => encode_one(addressed, transfer),
-                Parcel::Handshake(handshake) => encode_one(addressed, handshake),
-                Parcel::Refusal(role, handshake) => {
-                    encode_one(self.header(*role, framing, view), handshake)
-                }
-                // Gossip names no receiver in its header, because the sender may not know the receiver's id.
-                Parcel::Gossip(gossip) => {
-                    let header =
-                        Header { incarnation, channel, ..view.me.header(Party::Client, 0) };
-                    // A trial goes to an address that the role does not have yet.
-                    let role = Some(to).filter(|to| view.has_role(Party::of(*to)));
-                    let is_at_address = role.and_then(|role| self.transport.is_at_address(role));
-                    encode_one(header, &GossipMessage { is_at_address, ..gossip.clone() })
-                }
-                // A notice (an error reply) goes to senders outside the cluster. Leave the cluster's id out of its
-                // header, or they could use the id to forge messages of members.
-                Parcel::Notice(to, notice) => {
-                    encode_one(Header { to: *to, channel, ..Header::NOBODYS }, notice)
-                }
-            };
-            let ticket = match parcel {
-                Parcel::Handshake(_) | Parcel::Gossip(_) => None,
-                _ => framing.underway.ticket(to),
-            };
-            self.transmit(to, frame, ticket, counters);
+            self.send_parcel(to, &parcel, view, counters);
         }
     }
 
-    /// Sends `messages`, and empties the vector. Messages to the same destination are batched, and keep their order.
+    fn send_parcel(&self, to: To, parcel: &Parcel, view: View<'_>, counters: &Counters) {
+        let to = match to {
+            To::Id(id) => id,
+            To::Origin(Origin { address, channel }) => on_channel(self.id(address), channel),
+        };
+        let addressed = self.header(to, view);
+        let Header { incarnation, channel, .. } = addressed;
+        let frame = match parcel {
+            Parcel::StatusRequest(request) => encode_one(addressed, request),
+            Parcel::Report(report) => encode_one(addressed, report),
+            Parcel::Transfer(transfer) => encode_one(addressed, transfer),
+            Parcel::Handshake(handshake) => encode_one(addressed, handshake),
+            Parcel::Refusal(role, handshake) => encode_one(self.header(*role, view), handshake),
+            // Gossip names no addressee, because the sender may not know its place.
+            Parcel::Gossip(gossip) => {
+                let header = Header { incarnation, channel, ..view.me.header(Party::Client, 0) };
+                // A trial goes to an address that the role does not have yet.
+                let role = Some(to).filter(|to| view.has_role(Party::of(*to)));
+                let is_at_address = role.and_then(|role| self.transport.is_at_address(role));
+                encode_one(header, &GossipMessage { is_at_address, ..gossip.clone() })
+            }
+            // A notice goes to strangers. With the cluster's id, they could forge the messages of members.
+            Parcel::Notice(to, notice) => {
+                encode_one(Header { to: *to, channel, ..Header::NOBODYS }, notice)
+            }
+        };
+        let class = match parcel {
+            Parcel::Transfer(Transfer::Chunk { .. } | Transfer::Probe { .. }) => Class::Bulk,
+            _ => Class::Plain,
+        };
+        self.transmit(to, frame, class, counters);
+    }
+
+    /// Sends `messages`, and empties the list. Those to one addressee share frames, and keep their order. Only the messages
+    /// of the log have a `class`.
     fn send_bundled<M: Framed>(
         &mut self,
         messages: &mut Vec<(Id, M)>,
-        framing: Framing<'_>,
+        class: Option<Class>,
         view: View<'_>,
         counters: &Counters,
     ) {
@@ -182,34 +173,32 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         messages.sort_by_key(|(to, _)| *to);
         for bundle in messages.chunk_by(|one, next| one.0 == next.0) {
             let Some(&(to, _)) = bundle.first() else { continue };
-            let max_bytes = self.max_frame(to, bundle.len(), framing);
-            let mut frame = Frame::new(self.header(to, framing, view), max_bytes);
+            let (width, class) = match &class {
+                Some(class) => (Width::Wide, class.clone()),
+                None => {
+                    let class = self.replies.ticket(to).map_or(Class::Plain, Class::Watched);
+                    (self.wide_clients.width(to), class)
+                }
+            };
+            let mut frame = Frame::new(self.header(to, view), width.bytes());
             for (_, message) in bundle {
                 if let Some(full) = frame.push(message).transpose() {
-                    self.send_frame(to, full, framing, view, counters);
+                    self.send_frame(to, full, class.clone(), view, counters);
                 }
             }
             if let Some(last) = frame.finish() {
-                self.send_frame(to, Ok(last), framing, view, counters);
+                self.send_frame(to, Ok(last), class, view, counters);
             }
         }
         messages.clear();
         messages.shrink_to(KEPT_CAPACITY);
     }
 
-    /// Returns the size up to which a frame takes further messages, if this many are sent to `to` together.
-    fn max_frame(&self, to: Id, messages: usize, framing: Framing<'_>) -> usize {
-        // QUIC repeats only what is in a stream. If it lost a frame of a burst, the repair would wait behind all others.
-        // Heartbeats have frames of their own beside log entries.
-        let is_burst = messages >= BURST && framing.underway.ticket(to).is_some();
-        if is_burst { Width::Wide } else { framing.wide_clients.width(to) }.bytes()
-    }
-
     fn send_frame(
         &mut self,
         to: Id,
         frame: Result<Vec<u8>, WireError>,
-        framing: Framing<'_>,
+        class: Class,
         view: View<'_>,
         counters: &Counters,
     ) {
@@ -218,15 +207,15 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
                 self.neighbour.push(frame);
                 counters.sent.add(1);
             }
-            _ => self.transmit(to, frame, framing.underway.ticket(to), counters),
+            _ => self.transmit(to, frame, class, counters),
         }
     }
 
-    pub(super) fn header(&self, to: Id, framing: Framing<'_>, view: View<'_>) -> Header {
+    pub(super) fn header(&self, to: Id, view: View<'_>) -> Header {
         Header {
             channel: channel_of(to),
-            incarnation: framing.incarnation,
-            sync: framing.sync_millis,
+            incarnation: self.incarnation,
+            sync: self.sync_millis,
             ..view.me.header(Party::of(to), self.journal.entry_count())
         }
     }
@@ -235,14 +224,13 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         &self,
         to: Id,
         frame: Result<Vec<u8>, WireError>,
-        ticket: Option<Ticket>,
+        class: Class,
         counters: &Counters,
     ) {
         let deliver = |frame: Vec<u8>| {
-            self.local.answer(to, &frame).unwrap_or_else(|| match ticket {
-                None => self.transport.send(to, &frame),
-                Some(ticket) => self.transport.send_with_ticket(to, &frame, ticket),
-            })
+            self.local
+                .answer(to, &frame)
+                .unwrap_or_else(|| self.transport.send_as(to, &frame, class))
         };
         match frame.map(deliver) {
             Ok(Ok(())) => counters.sent.add(1),
@@ -262,32 +250,15 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         self.neighbour.take_frames(frames);
     }
 
-    pub(super) fn set_timers(
-        &mut self,
-        outbox: &mut Outbox,
-        latency: &DiskLatency,
-        network: NetworkDelay,
-        view: View<'_>,
-    ) {
-        self.timers.update(&mut outbox.timers, latency, network, view);
-    }
-
-    /// Removes and returns the timers that had expired by `time`.
-    pub(super) fn take_timers(&mut self, time: Instant) -> impl Iterator<Item = Timer> {
-        self.timers.take(time)
-    }
-
-    pub(super) fn next_timer(&self) -> Option<Instant> {
-        self.timers.deadline()
-    }
-
     pub(super) fn id(&self, address: SocketAddr) -> Id {
         self.transport.id(address)
     }
 
-    /// See [`Transport::round_trip`].
-    pub(super) fn round_trip(&self, to: Id) -> Option<Duration> {
-        self.transport.round_trip(to)
+    pub(super) fn way_to(&self, to: Id) -> Way {
+        let round_trip = self.transport.round_trip(to).unwrap_or_default();
+        let packets = self.packets(to);
+        let has_large_arrival = packets.is_some_and(|packets| packets.has_large_arrival);
+        Way { round_trip, works: packets.is_some(), has_large_arrival }
     }
 
     /// See [`Transport::packets`].
@@ -321,8 +292,9 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         Some(stats)
     }
 
-    pub(super) fn invariants(&self, latency: &DiskLatency, view: View<'_>) -> Invariants {
-        self.timers.invariants(latency, view)?;
+    pub(super) fn invariants(&self) -> Invariants {
+        self.wide_clients.invariants()?;
+        self.replies.invariants()?;
         self.journal.invariants()
     }
 }

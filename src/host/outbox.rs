@@ -23,9 +23,9 @@ use crate::membership::party::Party;
 use crate::status::{Report, StatusRequest};
 use crate::storage::snapshots::Transfer;
 use crate::wire::gossip::GossipMessage;
+use crate::wire::log::LogMessage;
 use crate::wire::notice::Notice;
 use crate::wire::receipt::Receipt;
-use crate::wire::reference::Reference;
 
 /// If more Paxos messages and receipts than this are queued, the host sends them before it handles the next datagram.
 /// Otherwise memory could run out: one datagram may contain tens of thousands of requests.
@@ -86,11 +86,24 @@ impl From<SocketAddr> for Origin {
 pub enum TimerOrder {
     /// Restarts the timer with a random duration from this range. The host extends the duration if disks are slow.
     Set(Range<Duration>),
-    /// Restarts the timer with this duration.
-    SetExactly(Duration),
     /// Starts the timer with this duration, unless it is already running.
     Start(Duration),
     Cancel,
+}
+
+/// The messages of the log that leave at the next commit. Those in one list keep their order.
+#[derive(Debug, Default)]
+pub struct Shipments {
+    /// New proposals, and all answers.
+    pub live: Vec<(Id, LogMessage)>,
+    /// What must not delay those: chosen decrees, and missed proposals.
+    pub bulk: Vec<(Id, LogMessage)>,
+}
+
+impl Shipments {
+    pub fn is_empty(&self) -> bool {
+        self.live.is_empty() && self.bulk.is_empty()
+    }
 }
 
 /// Counters of a leader's clients, for the metrics.
@@ -114,9 +127,9 @@ pub struct Outbox {
     /// The duration of a disk sync that a service has made outside the journal. It counts toward the disk's latency.
     pub synced: Option<Duration>,
     pub messages: Vec<(Id, Message)>,
-    pub references: Vec<(Id, Reference)>,
+    pub shipments: Shipments,
     pub receipts: Vec<(Id, Receipt)>,
-    /// True if messages that are being delayed for batching must be sent now, together with the queued ones.
+    /// True if no peer may lag after the next commit.
     pub is_urgent: bool,
     /// The position at which the followers are asked for a digest.
     pub digest_at: Option<Instance>,
@@ -190,11 +203,11 @@ impl Outbox {
             || self.parcels.len() > view.limit(MAX_PARCELS)
     }
 
-    /// Checks that the outbox is empty after an iteration of the event loop. Anything left could wait for ever, because
+    /// Checks that the outbox is empty after a turn. Anything left could wait for ever, because
     /// it does not wake the host.
     pub fn invariants(&self) -> Invariants {
         holds(self.inputs.is_empty(), "an input is left for the next turn")?;
-        let is_committed = self.is_empty() && self.references.is_empty() && !self.marks_start;
+        let is_committed = self.is_empty() && self.shipments.is_empty() && !self.marks_start;
         holds(is_committed, "an effect is left for the next turn")
     }
 

@@ -6,10 +6,9 @@ use synod_paxos::{CommandRef, Message};
 
 use super::Host;
 use super::actor::HostedActor;
-use super::clients::Sender;
+use super::clients::{Sender, within_quota};
 use super::inbound::{Arrival, Content};
 use super::outbox::{Input, Origin};
-use super::services::Services;
 use super::stop::Stop;
 use super::view::View;
 use crate::membership::party::Party;
@@ -17,11 +16,11 @@ use crate::net::udp::Transport;
 use crate::status::Report;
 use crate::storage::journal::Journal;
 use crate::storage::snapshots::Transfer;
-use crate::wire::Header;
 use crate::wire::datagram::Datagram;
 use crate::wire::gossip::GossipMessage;
 use crate::wire::keys::Quota;
-use crate::wire::reference::Reference;
+use crate::wire::log::LogMessage;
+use crate::wire::{Header, Kind};
 
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     pub(super) fn receive(&mut self, datagram: &Datagram) -> Result<(), Stop> {
@@ -32,42 +31,51 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let Arrival { header, src, is_behind, content } = arrival;
         let from = header.from;
         let origin = Origin { address: datagram.from, channel: header.channel };
-        if is_behind {
-            self.services.send_membership(origin, view, out);
+        if is_behind && let Some(gossip) = &self.membership.gossip {
+            gossip.update_client(origin, view, out);
         }
         if is_of_peer(from, &content, view) {
             self.outbound.on_call(from, datagram.from);
         }
         let client = Sender { id: src, quota: datagram.quota.as_ref(), timeout: header.timeout() };
-        match content {
-            Content::Requests(requests) => self.on_frame_of_requests(client, datagram, &requests),
-            Content::Messages(messages) => self.on_messages(&header, src, datagram, messages),
-            Content::References(references) => {
-                self.on_references(&header, src, datagram, references);
+        match (content, &mut self.membership.admission) {
+            (Content::Requests(requests), _) => {
+                self.on_frame_of_requests(client, datagram, &requests);
             }
-            Content::StatusRequest(request) => self.on_status_request(src, request),
-            Content::Report(Report::SlowDisk) => self.latency.on_header(&header, view),
-            Content::Report(report) if !matches!(from, Party::Leader(_)) => {
-                out.reject(from, &report)
+            (Content::Messages(messages), _) => self.on_messages(&header, src, datagram, messages),
+            (Content::Log(messages), _) => self.on_log_messages(&header, src, datagram, messages),
+            (Content::StatusRequest(request), _) => self.on_status_request(src, request),
+            (Content::Report(report), _) => self.on_report(&header, report),
+            (Content::Transfer(transfer), _) => self.on_transfer(&header, src, transfer),
+            (Content::Gossip(gossip), _) => self.on_gossip(origin, from, &gossip)?,
+            (Content::Handshake(handshake), Some(admission)) => {
+                admission.on_handshake(datagram.from, &header, &handshake, view, out)?;
             }
-            Content::Report(report) => self.services.on_report(from, report, view),
-            // A leader looks up the file that is asked for. The keep-alive repeats its heartbeats if the disk is slow.
-            Content::Transfer(ask @ Transfer::Ask { .. }) if view.leader().is_some() => {
-                self.core.keep_alive.begin_work(view.now);
-                self.services.on_transfer(&header, src, ask, &self.underway, view, out);
-                self.core.keep_alive.end_work();
-            }
-            Content::Transfer(transfer) => {
-                self.services.on_transfer(&header, src, transfer, &self.underway, view, out);
-            }
-            Content::Gossip(gossip) => self.on_gossip(origin, from, &gossip)?,
-            Content::Handshake(handshake) => {
-                self.services.on_handshake(datagram.from, &header, &handshake, view, out)?;
-            }
-            Content::Notice(notice) => self.services.on_notice(&notice),
-            Content::Foreign(kind) => self.services.on_foreign_frame(from, kind),
+            (Content::Handshake(handshake), None) => out.reject(from, &handshake),
+            (Content::Notice(notice), Some(admission)) => admission.on_notice(&notice),
+            (Content::Foreign(Kind::Handshake), Some(admission)) => admission.on_foreign(from),
+            (Content::Notice(_) | Content::Foreign(_), _) => {}
         }
         Ok(())
+    }
+
+    fn on_report(&mut self, header: &Header, report: Report) {
+        let view = self.core.view();
+        match (report, header.from, self.role.leader_mut()) {
+            (Report::SlowDisk, ..) => self.liveness.disks.on_header(header, view),
+            (report, Party::Leader(_), Some(leader)) => leader.on_report(header.from, report, view),
+            (_, Party::Leader(_), None) => {}
+            (report, from, _) => self.outbox.reject(from, &report),
+        }
+    }
+
+    fn on_transfer(&mut self, header: &Header, src: Id, transfer: Transfer) {
+        let view = self.core.view();
+        if !self.membership.trusts(header, view) {
+            self.outbox.reject(header.from, &Kind::Transfer);
+        } else if let Some(leader) = self.role.leader_mut() {
+            leader.on_transfer(src, transfer, view, &mut self.outbox);
+        }
     }
 
     fn on_gossip(
@@ -81,10 +89,12 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
         let view = self.core.view();
         if let Some(is_reached) = gossip.is_at_address {
-            self.reachability.on_report(from, is_reached, view);
+            self.liveness.reachability.on_report(from, is_reached, view);
         }
-        let out = &mut self.outbox;
-        self.services.on_gossip(origin, from, gossip, &self.silence, view, out);
+        if let Some(own) = &mut self.membership.gossip {
+            let silent = || self.liveness.silence.silent(view.now);
+            own.hear(origin, from, gossip, silent, view, &mut self.outbox);
+        }
         Ok(())
     }
 
@@ -92,12 +102,12 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     /// header may be passed to the Paxos actor.
     fn accept_header(&mut self, header: &Header) -> bool {
         let view = self.core.view();
-        self.latency.on_header(header, view);
-        let is_trusted = self.services.trusts(header, view);
+        self.liveness.disks.on_header(header, view);
+        let is_trusted = self.membership.trusts(header, view);
         if !is_trusted || !view.is_admitted {
             return false;
         }
-        self.silence.on_answer(header.from);
+        self.liveness.silence.on_answer(header.from);
         true
     }
 
@@ -118,68 +128,49 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
     }
 
-    /// Handles messages that were sent without their commands, because this member already has those commands. Restores
-    /// each full message, and then handles it as usual.
-    fn on_references(
+    fn on_log_messages(
         &mut self,
         header: &Header,
         src: Id,
         datagram: &Datagram,
-        references: Vec<Reference>,
+        messages: Vec<LogMessage>,
     ) {
         let is_accepted = self.accept_header(header);
-        self.underway.on_votes(src);
-        for reference in references {
+        for message in messages {
             if !is_accepted {
-                self.outbox.reject(header.from, &reference);
+                self.outbox.reject(header.from, &message);
                 continue;
             }
-            let view = self.core.view();
-            for message in self.services.restore(header.from, reference, view, &mut self.outbox) {
+            for message in self.peers.receive(src, message, self.core.view()) {
                 self.on_message(header, src, datagram, message);
             }
         }
     }
 
-    fn on_message(&mut self, header: &Header, src: Id, datagram: &Datagram, message: Message) {
+    fn on_message(&mut self, header: &Header, src: Id, datagram: &Datagram, mut message: Message) {
         let from = Party::of(src);
         let view = self.core.view();
-        if from == Party::Client && self.services.serves_clients() {
-            match &message {
-                Message::Request(request) if !request.view().is_reserved() => {
-                    let quota = datagram.quota.as_ref();
-                    let client = Sender { id: src, quota, timeout: header.timeout() };
-                    self.on_requests(client, &[request.view()]);
-                    return;
-                }
-                Message::Open { .. } => {
-                    if !self.services.may_open_session(datagram.from.ip(), view) {
-                        self.outbox.tally.beyond_share += 1;
-                        return;
-                    }
-                }
-                _ => {
-                    self.outbox.reject(from, &message);
+        match (self.role.leader_mut(), &message) {
+            (Some(_), Message::Request(request))
+                if from == Party::Client && !request.view().is_reserved() =>
+            {
+                let quota = datagram.quota.as_ref();
+                let client = Sender { id: src, quota, timeout: header.timeout() };
+                return self.on_requests(client, &[request.view()]);
+            }
+            (Some(leader), Message::Open { .. }) if from == Party::Client => {
+                if !leader.clients.may_open(datagram.from.ip(), view) {
+                    self.outbox.tally.beyond_share += 1;
                     return;
                 }
             }
-        } else if !self.core.admits(src, &message) {
-            self.outbox.reject(from, &message);
-            return;
-        } else if self.underway.is_too_early(src, &message) {
-            return;
+            (Some(_), _) if from == Party::Client => return self.outbox.reject(from, &message),
+            _ if !self.core.admits(src, &message) => return self.outbox.reject(from, &message),
+            (Some(leader), _) => leader.relays.hear(src, &message, view),
+            (None, _) => {}
         }
-        if let Some(message) = self.services.intercept(src, message, view) {
-            self.step_message(src, message);
-        }
-    }
-
-    pub(super) fn step_message(&mut self, src: Id, mut message: Message) {
-        let may_ask_to_catch_up = self.services.before_message(src, &mut message, self.core.view());
-        let earlier_messages = self.outbox.messages.len();
-        self.step(Input::Message(src, message));
-        if !may_ask_to_catch_up {
-            Services::drop_catch_up_requests(&mut self.outbox, earlier_messages);
+        if self.peers.hear(src, &mut message, view) {
+            self.step(Input::Message(src, message));
         }
     }
 
@@ -196,7 +187,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             }
             return;
         }
-        self.wide_clients.on_frame(src, datagram.bytes.len(), requests.len());
+        self.outbound.wide_clients.on_frame(src, datagram.bytes.len(), requests.len());
         self.on_requests(client, requests);
     }
 
@@ -205,11 +196,14 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         // Reads and writes have separate queues.
         for same_kind in requests.chunk_by(|one, next| one.id.is_read() == next.id.is_read()) {
             let view = self.core.view();
-            let intake = self.services.take_in_requests(client, same_kind, view, &mut self.outbox);
-            if intake.has_overflowed {
-                self.inbound.exhaust(client.id, &mut self.outbox);
+            let out = &mut self.outbox;
+            let Some(leader) = self.role.leader_mut() else { return };
+            leader.clients.confirm_pending(client, same_kind, view, out);
+            let (ready, waiting) = leader.clients.split(client, same_kind, view);
+            if !leader.clients.keep(client, waiting, view, out) {
+                self.inbound.exhaust(client.id, out);
             }
-            self.step_requests(client.id, intake.ready, client.quota.map(AsRef::as_ref));
+            self.step_requests(client.id, ready, client.quota.map(AsRef::as_ref));
         }
     }
 
@@ -236,12 +230,12 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 return;
             }
         }
-        let allowed = Services::apply_quota(src, requests, quota, view, &mut self.outbox);
+        let allowed = within_quota(src, requests, quota, view, &mut self.outbox);
         if allowed.is_empty() {
             return;
         }
-        if !are_reads {
-            self.services.before_writes(view, &mut self.outbox);
+        if !are_reads && let Some(leader) = self.role.leader_mut() {
+            leader.submitter.tick_for_machine(view, &mut self.outbox);
             self.step_submitted();
         }
         self.step(Input::Requests(src, &allowed));

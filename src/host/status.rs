@@ -10,6 +10,7 @@ use super::Host;
 use super::actor::HostedActor;
 use super::liveness::keep_alive::LastStatus;
 use super::outbox::Parcel;
+use crate::membership::party::Party;
 use crate::net::udp::Transport;
 use crate::status::{Noticed, Report, RoleFinding, RoleStatus, Status, StatusRequest, Versions};
 use crate::storage::journal::Journal;
@@ -33,7 +34,19 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 let noticed = self.noticed();
                 self.outbox.send(from, Parcel::Report(Report::Noticed(noticed)));
             }
-            _ => self.services.on_status_request(from, request, self.core.view(), &mut self.outbox),
+            _ => {
+                let view = self.core.view();
+                let out = &mut self.outbox;
+                let leader = self.role.leader_mut();
+                if leader.is_some_and(|leader| leader.on_status_request(from, request, view, out)) {
+                    return;
+                }
+                match (request, Report::of(request, view.state)) {
+                    (StatusRequest::MachineDigest(_), _) => out.reject(Party::of(from), &request),
+                    (_, Some(report)) => out.send(from, Parcel::Report(report)),
+                    (_, None) => {}
+                }
+            }
         }
     }
 
@@ -44,7 +57,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             counts: self.outbox.counters.read(),
             network: self.outbound.network(view.now),
             journal: self.outbound.journal_stats(view.now),
-            waits_for: self.services.waits_for(view),
+            waits_for: self.membership.waits_for(view),
         }
     }
 
@@ -65,35 +78,51 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
     /// Returns the problems that this leader or acceptor has noticed, such as a slow disk or silent peers.
     pub fn noticed(&self) -> Noticed {
-        self.noticed_with(self.services.findings(self.core.view()))
+        self.noticed_with(self.findings_of_services())
+    }
+
+    fn findings_of_services(&self) -> Vec<RoleFinding> {
+        let view = self.core.view();
+        let mut findings = self.reporter.findings();
+        findings.extend(self.membership.finding(view));
+        if let Some(leader) = self.role.leader() {
+            findings.extend(leader.findings(view));
+        }
+        findings
     }
 
     fn noticed_with(&self, findings_of_services: Vec<RoleFinding>) -> Noticed {
         let view = self.core.view();
-        let mut noticed = self.telemetry.noticed(&self.latency, &self.silence, view);
+        let mut noticed =
+            self.telemetry.noticed(&self.liveness.disks, &self.liveness.silence, view);
         noticed.findings.extend(findings_of_services);
-        noticed.refused = self.services.refused_peers();
-        noticed.concerns = self.services.concerns(view);
+        if let Some(admission) = &self.membership.admission {
+            noticed.refused = admission.refused();
+        }
+        if let Some(leader) = self.role.leader() {
+            noticed.concerns = leader.concerns(view);
+        }
         noticed
     }
 
-    /// Logs what has changed in this iteration of the event loop, and updates the metrics. `replays` is true if the
+    /// Logs what has changed in this turn, and updates the metrics. `replays` is true if the
     /// leader may still be replaying its log after a restart.
     pub(super) fn update_telemetry(&mut self, replays: bool) {
         let view = self.core.view();
         // Only a leader can detect unresponsive acceptors, because only a leader expects answers from them.
         if view.leader().is_some() {
-            let changes = self.silence.update(view.now);
-            self.telemetry.end_turn_of_leader(replays, &self.silence, &changes, view);
+            let changes = self.liveness.silence.update(view.now);
+            self.telemetry.end_turn_of_leader(replays, &self.liveness.silence, &changes, view);
         }
 
         let is_check_due = self.telemetry.is_check_due(view.now);
         let is_reading_due = self.telemetry.is_reading_due(view.now);
         let findings =
-            if is_check_due || is_reading_due { self.services.findings(view) } else { Vec::new() };
+            if is_check_due || is_reading_due { self.findings_of_services() } else { Vec::new() };
         if is_check_due {
-            let transferred = self.services.transferred();
-            self.telemetry.check_progress(transferred, &findings, &self.silence, view);
+            let progress = self.role.leader().and_then(|leader| leader.snapshots.progress());
+            let transferred = progress.map(|progress| progress.done);
+            self.telemetry.check_progress(transferred, &findings, &self.liveness.silence, view);
         }
         let network = || self.outbound.network(view.now);
         self.telemetry.check_drops(network, view);
@@ -101,7 +130,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             let noticed = self.noticed_with(findings);
             let journal = self.outbound.journal_stats(view.now);
             let tally = self.outbox.tally;
-            self.telemetry.publish_reading(noticed, journal, tally, &self.silence, view);
+            self.telemetry.publish_reading(noticed, journal, tally, &self.liveness.silence, view);
         }
     }
 }

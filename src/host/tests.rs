@@ -2,6 +2,7 @@
 
 use std::assert_matches;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,15 +12,14 @@ use synod_paxos::*;
 
 use super::clients::{Clients, Sender};
 use super::core::Core;
-use super::liveness::campaigns::Campaigns;
+use super::liveness::disk_latency::DiskLatency;
+use super::liveness::timeouts::{Asked, Timeouts};
 use super::machine::divergence::Divergence;
 use super::machine::snapshots::Snapshots;
 use super::machine::submitter::Submitter;
 use super::membership::gossip::Gossip;
-use super::outbox::{Input, Outbox, Parcel, TimerOrder};
-use super::replication::Replication;
+use super::outbox::{Input, Outbox, Parcel};
 use super::stop::Stop;
-use super::underway::Underway;
 use super::view::{Soundness, View};
 use crate::config::ClusterConfig;
 use crate::fixtures::common::environment;
@@ -264,35 +264,17 @@ fn the_submitter_activates_the_newest_version_that_all_leaders_have_named_in_one
 }
 
 #[test]
-fn replication_repeats_a_request_for_decrees_only_once_the_pages_have_stopped() {
-    let (mut bench, mut replication) =
-        (Bench::follower(Sum::<1>::default()), Replication::default());
-    let (until, decrees) = (Instance(9000), Block::from_iter(vec![Decree::Noop; 400]));
-    let page = |first| Message::Chosen { first: Instance(first), decrees: decrees.clone(), until };
-    let heartbeat = || Message::Heartbeat { ballot: BALLOT, chosen: until };
-    let mut may_ask =
-        |bench: &Bench, mut it| replication.hear(Id::from(1), &mut it, bench.core.view());
-    assert_eq!(
-        [heartbeat(), page(0), heartbeat()].map(|it| may_ask(&bench, it)),
-        [true, true, false]
-    );
-    bench.pass(100);
-    may_ask(&bench, page(5000));
-    assert!(may_ask(&bench, heartbeat()), "a page beyond a gap is no answer");
-}
-
-#[test]
 fn snapshots_give_no_backup_of_a_state_that_is_in_doubt_or_differs() {
     let mut bench = Bench::primary(Sum::<1>::default());
     bench.step(Input::Message(client(), Message::Request(command(1))));
     bench.step(Input::Timer(Timer::Propose));
-    let answer = |state, below| {
-        let want = Transfer::Want(Instance(below));
-        let underway = Underway::default();
-        parcels(bench.call(|view, out| {
-            Snapshots::default().on_transfer(client(), want, state, &underway, view, out)
-        }))
-    };
+    let answer =
+        |state, below| {
+            let want = Transfer::Want(Instance(below));
+            parcels(bench.call(|view, out| {
+                Snapshots::default().on_transfer(client(), want, state, view, out)
+            }))
+        };
     assert_eq!(answer(Soundness::Sound, 2), [Parcel::Transfer(Transfer::Behind(Instance(1)))]);
     assert_eq!(answer(Soundness::Unresolved(Instance(0)), 2), [Parcel::Transfer(Transfer::Soon)]);
     let refusal = answer(Soundness::Diverged(Instance(0)), 0);
@@ -443,28 +425,31 @@ fn gossip_refuses_a_change_that_names_another_version() {
 const HEARTBEAT: Duration = Duration::from_millis(30);
 const ELECTION: Duration = Duration::from_secs(1);
 
-/// What becomes of an election timer whose range ends at this time.
-fn paced(campaigns: &mut Campaigns, bench: &Bench, end: Duration) -> TimerOrder {
-    let mut out = bench.call(|view, out| {
-        out.timers.insert(Timer::Election, TimerOrder::Set(ELECTION..end));
-        campaigns.pace(|| false, view, out);
-    });
-    out.timers.remove(&Timer::Election).unwrap()
+/// Sets an election timer whose range ends at this time. Returns the range from which its duration is drawn.
+fn election_timeout(timeouts: &mut Timeouts, bench: &Bench, end: Duration) -> Range<Duration> {
+    let view = bench.core.view();
+    timeouts.on_election_timer(false, view);
+    let duration = |fraction| {
+        let asked = Asked { range: ELECTION..end, fraction };
+        timeouts.duration(Timer::Election, &asked, &DiskLatency::default(), view)
+    };
+    duration(0.0)..duration(1.0)
 }
 
 #[test]
 fn campaigns_come_soon_after_a_start_and_never_back_off_for_long() {
     let bench = Bench::follower(Sum::<1>::default());
-    let mut campaigns = Campaigns::new(Some(HEARTBEAT));
-    let orders = [2, 2, 96].map(|factor| paced(&mut campaigns, &bench, factor * ELECTION));
+    let mut timeouts = Timeouts::new(Some(HEARTBEAT));
+    let ranges =
+        [2, 2, 96].map(|factor| election_timeout(&mut timeouts, &bench, factor * ELECTION));
     let expected = [8 * HEARTBEAT..12 * HEARTBEAT, ELECTION..2 * ELECTION, ELECTION..4 * ELECTION];
-    assert_eq!(orders, expected.map(TimerOrder::Set));
+    assert_eq!(ranges, expected);
 }
 
 #[test]
 fn a_primary_that_has_resigned_tries_again_first_unless_that_has_decided_nothing() {
     let mut bench = Bench::primary(Sum::<1>::default());
-    let mut campaigns = Campaigns::new(Some(HEARTBEAT));
+    let mut timeouts = Timeouts::new(Some(HEARTBEAT));
     let mut is_first = |commands: &[Command]| {
         for command in commands {
             bench.step(Input::Message(client(), Message::Request(command.clone())));
@@ -474,10 +459,10 @@ fn a_primary_that_has_resigned_tries_again_first_unless_that_has_decided_nothing
             // No acceptor gets these questions.
             bench.core.step(Input::Timer(Timer::Resend), &mut Outbox::default());
         }
-        let order = paced(&mut campaigns, &bench, 2 * ELECTION);
+        let range = election_timeout(&mut timeouts, &bench, 2 * ELECTION);
         bench.step(Input::Timer(Timer::Election));
         assert!(bench.core.view().is_primary());
-        order == TimerOrder::SetExactly(8 * HEARTBEAT)
+        range.end == 8 * HEARTBEAT
     };
     assert_eq!([is_first(&[]), is_first(&[]), is_first(&[command(1)])], [true, false, true]);
 }

@@ -1,7 +1,4 @@
 //! The read-only view that a service (such as gossip) has of its role: the time, the membership, and the Paxos state.
-//!
-//! A **role** is the leader or the acceptor of a member. Unlike in Raft, a **leader** need not be elected: it is a follower,
-//! a candidate, or the elected **primary**.
 
 use std::time::Instant;
 
@@ -18,7 +15,7 @@ use crate::wire::me::Me;
 /// A read-only view of a leader or an acceptor, between two of its inputs. Services get a new view in each call.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
-    /// The cached time. It is read at the start of each iteration of the event loop, and again before each send.
+    /// The cached time. It is read at the start of each turn, and again before each send.
     pub now: Instant,
     pub environment: &'a Environment,
     /// This role's identity, and the current membership. A service that caches members must watch this for changes.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use ahash::AHashMap;
 use hdrhistogram::Histogram;
-use synod_paxos::limits::MAX_JOINED;
+use synod_paxos::limits::LARGEST_COMMAND;
 use synod_paxos::{Outcome, Rejected};
 
 use super::{Latency, Load, LoadError, LoadReport, Outcomes};
@@ -29,7 +29,7 @@ pub fn run_open_loop(
     progress: impl Fn(u64),
 ) -> Result<LoadReport, LoadError> {
     let mut buffer = Vec::new();
-    let length = load.command(0, MAX_JOINED, &mut buffer)?.len();
+    let length = load.command(0, LARGEST_COMMAND, &mut buffer)?.len();
     let max_open = MOST_REQUESTS.min(MOST_BYTES / length);
     let net = Net::wakeable(config).map_err(ClientError::from)?;
     net.may(if load.reads { Access::Reader } else { Access::Writer }).map_err(ClientError::from)?;
@@ -48,7 +48,7 @@ pub fn run_open_loop(
         let due = due.clamp(next, load.commands);
         let taken = (due - next).min((max_open - open.len()) as u64);
         for number in next..next + taken {
-            let command = load.command(number, MAX_JOINED, &mut buffer)?;
+            let command = load.command(number, LARGEST_COMMAND, &mut buffer)?;
             let deadline = due_at(number) + load.patience;
             let handle = match load.reads {
                 true => driver.read(now, session, command, deadline)?,

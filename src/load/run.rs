@@ -11,7 +11,7 @@ use serde::Serialize;
 use synod_base::codec::fields::Writer;
 use synod_machine::batch::{ALWAYS_FOR_EVER, MARK, SET};
 use synod_machine::kv::{GET, MAX_ENTRY, TooLong};
-use synod_paxos::limits::{MAX_COMMAND, MAX_JOINED};
+use synod_paxos::limits::{LARGEST_COMMAND, MAX_COMMAND};
 use synod_paxos::{Outcome, Rejected, RequestId, StoreFull, Unknown};
 
 use super::LoadError;
@@ -27,7 +27,7 @@ const PREFIX: &str = "synod-load/";
 pub const LONGEST: usize = MAX_ENTRY - PREFIX.len() - 8;
 
 /// Like [`LONGEST`], for a state machine that takes large commands.
-pub const MAX_LARGE_VALUE: usize = MAX_JOINED - (MAX_COMMAND - LONGEST);
+pub const MAX_LARGE_VALUE: usize = LARGEST_COMMAND - (MAX_COMMAND - LONGEST);
 
 /// The default number of keys.
 pub const KEYS: u64 = 10_000;

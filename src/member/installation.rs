@@ -13,22 +13,18 @@ use super::error::{MemberError, StartError};
 use crate::config::{Address, BEGINS, ClusterConfig, MemberConfig, check_name};
 use crate::env::Environment;
 use crate::env::folder::Folder;
-use crate::host::catch_up::answers::Answers;
-use crate::host::catch_up::early_pages::EarlyPages;
-use crate::host::clients::Clients;
-use crate::host::clients::backlog::Backlog;
-use crate::host::liveness::handover::Handover;
+use crate::host::leader::LeaderServices;
 use crate::host::machine::digests::Digests;
 use crate::host::machine::divergence::Divergence;
 use crate::host::machine::readers::Readers;
 use crate::host::machine::snapshots::Snapshots;
 use crate::host::machine::submitter::Submitter;
 use crate::host::machine::submitter::clock_file::ClockFile;
+use crate::host::membership::MembershipServices;
 use crate::host::membership::admission::{Admission, OpenedJournal};
 use crate::host::membership::gossip::Gossip;
 use crate::host::peers::neighbour::Neighbour;
-use crate::host::peers::relays::Relays;
-use crate::host::prepared::{LeaderServices, Prepared, PreparedServices};
+use crate::host::prepared::{Prepared, PreparedServices, RoleServices};
 use crate::membership::identity::{ClusterIdentity, StateDigest};
 use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
 use crate::storage::disk_machine::{self, Home, OnDisk};
@@ -207,24 +203,27 @@ impl<'a> Installation<'a> {
         let admission = Admission::new(party, opened, peers, without, now);
         let admission = Some(if disk == DiskId::FOUNDER { admission } else { admission.joining() });
         let gossip = Some(Gossip::new(self.environment.look_at_folder(&path), disk, now));
-        let (machine, leader, recalled) = match kind {
+        let (machine, role_services, recalled) = match kind {
             RoleKind::Leader => {
                 let (machine, services, recalled) = self.prepare_leader(machine, opened)?;
-                (machine, Some(services), recalled)
+                (machine, RoleServices::Leader(Box::new(services)), recalled)
             }
             // The state with which the cluster begins is only in snapshots, so acceptors have no votes for this state.
             RoleKind::Acceptor if self.config.begins.is_some() && disk == DiskId::FOUNDER => {
-                (machine.clone(), None, vec![Record::Trimmed(BEGINNING)])
+                (machine.clone(), RoleServices::default(), vec![Record::Trimmed(BEGINNING)])
             }
-            RoleKind::Acceptor => (machine.clone(), None, Vec::new()),
+            RoleKind::Acceptor => (machine.clone(), RoleServices::default(), Vec::new()),
         };
         let role = self.config.buggified_role(party, disk, machine, buggify);
         let role = role.map_err(MemberError::from)?;
         let actor = Node::new(role, Saving::Changes, self.config.timing.clone());
         let mut storage = recovered.storage.take();
         recalled.into_iter().for_each(|record| storage.get_or_insert_default().0.push(record));
-        let services =
-            PreparedServices { admission, gossip, leader, buggify, ..PreparedServices::default() };
+        let services = PreparedServices {
+            role: role_services,
+            membership: MembershipServices { admission, gossip },
+            ..PreparedServices::default()
+        };
         let role = Prepared {
             me,
             actor,
@@ -260,17 +259,12 @@ impl<'a> Installation<'a> {
         }
         let clock = ClockFile::open(self.environment.look_at_folder(&path));
         let services = LeaderServices {
-            backlog: Backlog::default(),
-            handover: Handover::default(),
-            clients: Clients::new(self.environment.buggify()),
             submitter: Submitter::new(self.environment, Some(clock)),
             snapshots: Snapshots::new(Snapshotter::new(folder), last),
             divergence: Some(divergence.buggified(self.environment.buggify())),
             readers: Readers::new(incarnation),
-            relays: Relays::default(),
-            answers: Answers::default(),
-            early_pages: EarlyPages::default(),
             digests: Digests::new(&machine),
+            ..LeaderServices::new(self.environment)
         };
         Ok((OnDisk::prototype(&machine), services, records))
     }

@@ -249,7 +249,7 @@ impl Member {
             own_config.settings.own_port.get_or_insert_with(own_port);
             prepared.role.services.local_link = Arc::clone(&local_link);
             (prepared.role.me.speaks, prepared.role.services.bell) = (speaks, news.bell.clone());
-            if let Some(gossip) = &mut prepared.role.services.gossip {
+            if let Some(gossip) = &mut prepared.role.services.membership.gossip {
                 gossip.upgrade_delay = upgrade_delay(speaks);
                 let role = (format!("{name}/{}", kind.name()), installation.path(kind));
                 let memory = config.memory_allows(installation.member);
@@ -265,7 +265,7 @@ impl Member {
         let first = roles.first().map(|(_, prepared, _)| &prepared.role.services);
         // The leader comes first, if there is one.
         let desk =
-            first.and_then(|services| Some(Arc::clone(&services.leader.as_ref()?.readers.desk)));
+            first.and_then(|services| Some(Arc::clone(&services.role.leader()?.readers.desk)));
         let reporter = first.map(|services| services.reporter.clone()).unwrap_or_default();
         let mut doors = (roles.len() > 1).then(Door::pairs).into_iter().flatten();
         let play = |(kind, prepared, socket)| {

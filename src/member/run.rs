@@ -77,7 +77,7 @@ pub fn run<A: HostedActor, S: Source>(
 ) -> io::Result<Running> {
     let address = socket.address();
     let counters = doors.as_ref().map(|[own, _]| Arc::clone(own.counters())).unwrap_or_default();
-    let takes_part = role.services.admission.as_ref().map(Admission::taking_part);
+    let takes_part = role.services.membership.admission.as_ref().map(Admission::taking_part);
     let takes_part = takes_part.unwrap_or_else(|| Arc::new(AtomicBool::new(true)));
     let name = format!("synod-{}", role.actor.name());
     let counted = Arc::clone(&counters);
@@ -91,11 +91,7 @@ pub fn run<A: HostedActor, S: Source>(
         counters: Arc::clone(&counters),
         reading: Arc::clone(&reading),
         socket: Arc::downgrade(&socket),
-        snapshot_syncs: role
-            .services
-            .leader
-            .as_ref()
-            .and_then(|it| it.snapshots.snapshotter.syncs()),
+        snapshot_syncs: role.services.role.leader().and_then(|it| it.snapshots.snapshotter.syncs()),
     };
     let bell = role.services.bell.clone();
     let keep_alive = Arc::clone(&role.services.keep_alive);

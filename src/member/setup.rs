@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use synod_paxos::limits::MAX_COMMAND;
-use synod_paxos::pieces::PIECE;
 use synod_paxos::{
     Acceptor, AcceptorSet, AnyStateMachine, DiskId, Leader, Limits, MAX_ACCEPTORS, Members,
     MembersError, Role, Setup, Start,
@@ -104,8 +103,7 @@ fn shrink(setup: &mut Setup, site: Site) {
         Site::OneLocalRead => capacities.local_reads = 1,
         Site::FewEarlyDecrees => capacities.beyond_bytes = 256,
         Site::FewOpenBytes => capacities.open_bytes = 1 << 10,
-        // With less than a piece, a large command would never be taken.
-        Site::FewPendingBytes => capacities.pending_bytes = 4 * PIECE,
+        Site::FewPendingBytes => capacities.pending_bytes = 4 * MAX_COMMAND,
         Site::ShortKeptLog => capacities.kept_bytes = 128,
         Site::LogSlack => capacities.log_slack = 4 << 10,
         _ => {}

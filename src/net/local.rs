@@ -75,7 +75,7 @@ impl Mailbox {
             return Err(io::ErrorKind::NotConnected.into());
         }
         let mut state = lock(&self.state);
-        if state.bytes + frame.bytes.len() > MAX_QUEUED_BYTES {
+        if state.bytes >= MAX_QUEUED_BYTES {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         state.bytes += frame.bytes.len();
@@ -196,7 +196,7 @@ impl RoleEnd {
         let mailbox = self.link.mailbox(self.kind);
         if self.kind == RoleKind::Acceptor && mailbox.has_frames() {
             let of_socket: usize = frames.iter().map(|frame| frame.bytes.len()).sum();
-            if of_socket + lock(&mailbox.state).bytes > BATCH_BYTES {
+            if of_socket > 0 && of_socket + lock(&mailbox.state).bytes > BATCH_BYTES {
                 return;
             }
         }

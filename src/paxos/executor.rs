@@ -32,7 +32,7 @@ use super::limits::{Limits, MAX_COMMAND, REMEMBERED};
 use super::log_time::LogTime;
 use super::machine::{Answer, AnyStateMachine, Checkpointed, Panic};
 use super::message::{ClientId, CommandRef, Instance, Message, Refusal, RequestId, StoreFull};
-use super::pieces::{INCOMPLETE, Joined, Piece, Pieces};
+use super::pieces::{INCOMPLETE, Joined, Payload, Pieces};
 use super::rules::Rules;
 
 /// The state machine, the instances of the applied commands, and the client sessions.
@@ -169,14 +169,21 @@ impl Executor {
         *kept -= spare.as_ref().map_or(0, Answer::reply_bytes);
         let machine = &mut self.machine;
         let before = &self.applied;
-        let piece = Piece::decode(command.payload).filter(|it| (rules.is_piece)(it.bytes.len()));
-        let answer = match piece.map(|piece| pieces.add(instance, piece, rules)) {
-            None => machine.apply(instance, command, before, log, spare, rules),
-            Some(Joined::Whole(whole)) => {
-                machine.apply_joined(instance, command, whole, before, log, rules)
+        let answer = match Payload::decode(command.payload) {
+            Payload::Command(payload) => {
+                let command = CommandRef { payload, ..command };
+                machine.apply(instance, command, before, log, spare, rules)
             }
-            Some(Joined::NotYet) => Answer::Reply([].into()),
-            Some(Joined::Incomplete) => INCOMPLETE,
+            Payload::Piece(piece) if !(rules.is_piece)(piece.bytes.len()) => {
+                machine.apply(instance, command, before, log, spare, rules)
+            }
+            Payload::Piece(piece) => match pieces.add(instance, piece, rules) {
+                Joined::Whole(whole) => {
+                    machine.apply_joined(instance, command, whole, before, log, rules)
+                }
+                Joined::NotYet => Answer::Reply([].into()),
+                Joined::Incomplete => INCOMPLETE,
+            },
         };
         *kept += answer.reply_bytes();
         *kept -= session.remember(command, Done { instance, position, answer });
@@ -226,7 +233,7 @@ impl Executor {
     ) -> Result<(), Refusal> {
         let client = command.id.client;
         if command.payload.len() > MAX_COMMAND {
-            self.admit_piece(command.payload)?;
+            self.admit_large(command)?;
         }
         let session = self.sessions.clients.get(&client);
         if session.is_some_and(|session| command.id.sequence < session.acknowledged) {
@@ -252,15 +259,23 @@ impl Executor {
 
     /// A refusal is final, so it waits until the state machine has its newest version, which may take more.
     #[cold]
-    fn admit_piece(&self, payload: &[u8]) -> Result<(), Refusal> {
-        let piece = Piece::decode(payload).ok_or(Refusal::TooLarge)?;
+    fn admit_large(&self, command: CommandRef<'_>) -> Result<(), Refusal> {
         let machine = self.machine();
-        if piece.whole <= machine.largest_command() {
+        if command.is_reserved() {
+            Err(Refusal::TooLarge)
+        } else if Payload::decode(command.payload).size() <= machine.largest_command() {
             Ok(())
         } else if machine.active() < machine.version() {
             Err(Refusal::Overloaded)
         } else {
             Err(Refusal::TooLarge)
+        }
+    }
+
+    fn may_grow(&self, payload: &[u8]) -> bool {
+        match Payload::decode(payload) {
+            Payload::Command(command) => self.machine().may_grow(command),
+            Payload::Piece(_) => true,
         }
     }
 
@@ -273,7 +288,7 @@ impl Executor {
         limit: u64,
     ) -> Result<(), Refusal> {
         let bytes = self.machine().footprint();
-        if bytes >= limit && (payload.len() > MAX_COMMAND || self.machine().may_grow(payload)) {
+        if bytes >= limit && self.may_grow(payload) {
             return Err(Refusal::StoreFull(StoreFull { bytes, limit, is_quota: false }));
         }
         if must_wait { Err(Refusal::Overloaded) } else { Ok(()) }

@@ -3,7 +3,7 @@
 //! A leader applies all decrees before [`Learner::first_unchosen`]. If its [budget](super::budget) is spent first, the
 //! rest becomes its **backlog**. The backlog waits with the decrees beyond a gap, as if their messages were late.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::block::Block;
@@ -29,6 +29,8 @@ pub struct Learner {
     prefix: Spans,
     /// The backlog, and the chosen decrees beyond a gap. Invariant: none is below the first unchosen instance.
     beyond: Spans,
+    /// Invariant: these are the instances in `prefix` and `beyond` that have a Close.
+    closes: BTreeSet<Instance>,
     /// For each ballot with votes, the decree and the voters in each instance. Invariant: none of
     /// these instances is known to be chosen.
     votes: BTreeMap<Ballot, Spans<AcceptorSet>>,
@@ -80,9 +82,10 @@ impl Learner {
         backlog.map(|(_, (), decrees)| decrees.size()).sum::<usize>() < max_bytes
     }
 
-    pub(super) fn has_close_in_backlog(&self) -> bool {
-        let mut backlog = self.beyond.entries(self.first_unchosen()..self.backlog_end());
-        backlog.any(|(.., decree)| decree.is_some_and(|command| command.is_close()))
+    /// The first instance in the backlog that has a Close.
+    pub(super) fn close_in_backlog(&self) -> Option<Instance> {
+        let close = *self.closes.range(self.first_unchosen()..).next()?;
+        (close < self.backlog_end()).then_some(close)
     }
 
     /// Moves the decrees from this instance on into the backlog.
@@ -183,6 +186,9 @@ impl Learner {
         let beyond = self.beyond.first().is_none_or(|instance| instance >= first);
         holds(beyond, "an instance is both applied and waiting")?;
         holds(self.prefix.first_missing(self.trimmed) == first, "the log has a gap")?;
+        let is_close = |decree: DecreeRef<'_>| decree.is_some_and(|command| command.is_close());
+        let closes = self.chosen().filter(|(_, decree)| is_close(*decree));
+        holds(closes.map(|(at, _)| at).eq(self.closes.iter().copied()), "a Close is overlooked")?;
         let mut counted = self.votes.values().flat_map(|votes| votes.entries(ALL));
         let open = !counted.any(|(instance, ..)| self.knows(instance));
         holds(open, "votes are counted in an instance that is known to be chosen")
@@ -237,7 +243,13 @@ impl Learner {
         for new in self.unknown(span(first, decrees)).collect::<Vec<_>>() {
             let is_next = new.start == self.first_unchosen();
             let known = if is_next { &mut self.prefix } else { &mut self.beyond };
-            known.insert(new.start, (), &decrees.slice(places(first, &new)));
+            let decrees = decrees.slice(places(first, &new));
+            known.insert(new.start, (), &decrees);
+            for (instance, decree) in new.start.number(decrees.iter()) {
+                if decree.is_some_and(|command| command.is_close()) {
+                    self.closes.insert(instance);
+                }
+            }
             if is_next {
                 self.join(u64::MAX);
             }
@@ -287,6 +299,7 @@ impl Learner {
         let until =
             until.clamp(self.trimmed, self.trimmed.plus(most.min(self.prefix.len()) as u64));
         self.prefix.remove(self.trimmed..until);
+        self.closes.retain(|close| *close >= until);
         self.trimmed = until;
     }
 
@@ -294,6 +307,8 @@ impl Learner {
     pub fn end_at(&mut self, end: Instance) {
         self.prefix.remove(end..ALL.end);
         self.beyond = Spans::default();
+        let kept = self.first_unchosen();
+        self.closes.retain(|close| *close < kept);
         self.votes.clear();
     }
 
@@ -302,6 +317,7 @@ impl Learner {
         self.trimmed = until;
         self.prefix = Spans::default();
         self.beyond.remove(Instance(0)..until);
+        self.closes.retain(|close| self.beyond.get(*close).is_some());
         self.forget_votes(Instance(0)..until);
         self.join(u64::MAX);
     }
@@ -320,10 +336,7 @@ impl Learner {
         if !self.has_backlog() || next < self.first_unchosen() || page.size() >= bytes.max(1) {
             return page;
         }
-        let until = wanted.end.min(self.backlog_end());
-        let mut backlog = self.beyond.entries(self.first_unchosen()..until);
-        let close = backlog.find(|(.., decree)| decree.is_some_and(|it| it.is_close()));
-        let until = close.map_or(until, |(instance, ..)| instance);
+        let until = wanted.end.min(self.close_in_backlog().unwrap_or(self.backlog_end()));
         let rest = self.beyond.page(next..until.max(next), bytes - page.size());
         Block::concat(&[page, rest])
     }
@@ -375,7 +388,8 @@ mod tests {
         let mut learner = Learner::default();
         learner.learn_one(Instance(0), Decree::Noop);
         let mut add = |instance, decree| {
-            learner.beyond.insert(Instance(instance), (), &Block::from_iter([decree]));
+            learner.learn_one(Instance(instance), decree);
+            learner.defer(Instance(1));
             [(0, 9, 999), (0, 9, 1), (2, 9, 999), (4, 9, 999), (4, 0, 999)].map(
                 |(from, until, bytes)| {
                     let (from, until) = (Instance(from), Instance(until));

@@ -13,7 +13,7 @@
 //! 2. [`acceptor`] is the whole of Paxos from one side.
 //! 3. [`leader`] is the other side: its first four modules follow a command, and [`learner`] counts the votes.
 //! 4. `rules.rs` has each decision, with its source in the papers.
-//! 5. [`executor`] applies the log, and [`client`] sends each command until it is answered. Large ones go in [`pieces`].
+//! 5. [`executor`] applies the log, and [`client`] sends each command until it is answered.
 //! 6. [`epoch`] and [`succession`] change the members.
 //!
 //! # Names
@@ -89,7 +89,7 @@ pub use message::{
 pub use node::{Node, Role, State, Timer, Timing};
 pub use quorum::{AcceptorId, AcceptorSet, MAX_ACCEPTORS, Members, MembersError, Quorums};
 pub use rules::PAXOS;
-pub use session::{Asking, Handle, Outcome, PieceSettings, Rejected, Session, Settled, Unknown};
+pub use session::{Asking, Handle, Outcome, Rejected, Session, Settled, Unknown};
 pub use setup::Setup;
 pub use storage::{Record, Saving, Standing, Storage};
 

@@ -3,18 +3,14 @@
 /// The maximum size of a UDP datagram over IPv4, in bytes.
 pub const MAX_DATAGRAM: usize = 65_507;
 
-/// The maximum size of a command that needs no pieces, in bytes.
+/// The maximum size of a read, and of a command unless its state machine takes larger ones, in bytes.
 pub const MAX_COMMAND: usize = 32 * 1024;
 
-/// The maximum size of a command, if it goes in pieces: 2 MiB.
-pub const MAX_JOINED: usize = 2 << 20;
+/// The maximum size of a command for any state machine: 10 MiB.
+pub const LARGEST_COMMAND: usize = 10 << 20;
 
-/// The maximum number of bytes of such a command in one piece.
-pub const MAX_STRIDE: usize = 40 * 1024;
-
-/// The maximum number of pieces that wait for the rest of their commands: 32 to 40 MiB. It decides which commands are
-/// applied, so it never changes.
-pub const STORED_PIECES: usize = 1024;
+/// The maximum size of a message with its header, in bytes. Only one with a large command exceeds a datagram.
+pub const MAX_FRAME: usize = LARGEST_COMMAND + MAX_DATAGRAM;
 
 /// The maximum size of a state machine's reply, in bytes.
 pub const MAX_REPLY: usize = 32 * 1024;
@@ -31,16 +27,16 @@ pub const PAGE: usize = 16 * 1024;
 /// takes long. Members trim once for each heartbeat, and must keep up with the fastest primary.
 pub const TRIMMED: usize = 64 * 1024;
 
-/// A leader that lacks earlier decrees keeps this many bytes of later decrees, and [`ANSWERS_UNDER_WAY`] answers more
+/// A leader that lacks earlier decrees keeps this many bytes of later decrees, and [`Limits::under_way`] bytes more
 /// of those that lie below them. It requests the rest again once it has filled the gap.
 /// A leader also asks for no more decrees while its backlog has this size.
 pub const BEYOND: usize = 8 << 20;
 
 /// The maximum number of answers, of [`Limits::resend`] bytes each, that are on their way to a leader that catches up.
-/// With the default size, they fill a link of 400 Mbit/s at a round trip of 80 ms.
-pub const ANSWERS_UNDER_WAY: usize = 16;
+/// With the default size, they fill a link of 350 Mbit/s at a round trip of 80 ms.
+const ANSWERS_UNDER_WAY: usize = 16;
 
-/// The maximum size of all commands that a leader has taken and not yet answered, in bytes.
+/// A leader takes no more commands while its unanswered ones have this many bytes.
 pub const PENDING_BYTES: usize = 32 << 20;
 
 /// The number of unanswered reads at which a primary refuses those of a sender that has one among them.
@@ -57,11 +53,12 @@ pub const KEPT_BYTES: u64 = 8 << 20;
 /// plus this many bytes.
 pub const LOG_SLACK: u64 = 64 << 20;
 
-/// The maximum size of a message without its decrees and payloads, and of the head of a piece, in bytes.
+/// The maximum size of a message without its decrees and payloads, in bytes.
 const OVERHEAD: usize = 256;
 
 /// The last decree of a page may exceed the page's limit, by at most its own size.
-const _: () = assert!(PAGE + MAX_STRIDE + OVERHEAD <= MAX_DATAGRAM);
+const _: () = assert!(PAGE + MAX_COMMAND + OVERHEAD <= MAX_DATAGRAM);
+const _: () = assert!(PAGE + LARGEST_COMMAND + OVERHEAD <= MAX_FRAME);
 const _: () = assert!(MAX_REPLY + OVERHEAD <= MAX_DATAGRAM);
 
 /// The limits that no configuration changes. Only simulations have other values than the default, so that a light load
@@ -165,6 +162,12 @@ pub struct Limits {
 }
 
 impl Limits {
+    /// The maximum size of the decrees that are on their way to a member that catches up, in bytes.
+    #[doc(hidden)]
+    pub fn under_way(&self) -> usize {
+        self.resend.max(1).saturating_mul(ANSWERS_UNDER_WAY)
+    }
+
     /// The maximum memory for the sessions of all clients, in bytes: 640 times
     /// [`lease`](Self::lease), plus [`reply_bytes`](Self::reply_bytes).
     pub fn session_bytes(&self) -> u64 {

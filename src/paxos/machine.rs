@@ -172,8 +172,7 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     }
 
     /// The size of the largest command that the state machine takes: from 32 KiB, the default, to
-    /// `LARGEST_COMMAND`. Clients send larger commands than 32 KiB in pieces, and the state
-    /// machine gets them whole.
+    /// `LARGEST_COMMAND`, which is 10 MiB.
     ///
     /// The result may depend only on the [`version`](StateMachine::version) that is active, and must never shrink. So in
     /// a running cluster, it takes a new version to raise it.

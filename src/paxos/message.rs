@@ -201,7 +201,7 @@ pub struct Command {
     /// The client has received the answers to all its requests below this sequence number, so
     /// leaders can forget these answers.
     pub acknowledged: u64,
-    /// The input of the state machine, at most 32 KiB, or a piece of a larger one.
+    /// The input of the state machine, as a [`Payload`](crate::pieces::Payload).
     #[serde(with = "crate::encoding::bytes")]
     pub payload: Arc<[u8]>,
 }

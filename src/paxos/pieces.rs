@@ -1,21 +1,17 @@
-//! Commands that are larger than a decree. They go through the log in pieces, which are ordinary commands.
+//! Reads the **pieces** in which version 0.1 stored a large command. Each piece is a command to Paxos.
 //!
-//! A client first has all pieces but the last one applied, which only stores them. The last piece joins them, and gives
-//! the whole command to the state machine. So the request for the last piece is the command's name, and has its outcome.
+//! All pieces but the last one are only kept. The last piece joins them, and gives the whole command to the state machine.
 //!
 //! ```text
 //! piece = label (192 bits), offset and size of the whole command (32 bits each), its bytes from that offset on
 //! ```
 //!
 //! All numbers are little-endian. All pieces of a command have equally many of its bytes. That number is the **stride**,
-//! and is at least 32 KiB. The last piece overlaps the one before. So each piece is longer than any other command: nothing
-//! else in a log looks like it.
+//! and is 32 KiB or the [even](Piece::even_stride) one. The last piece overlaps the one before.
 //!
-//! A stride of exactly 32 KiB would waste half a piece on average. So a stride may be [longer](Piece::even_stride), and the
-//! overlap is a few bytes.
+//! Only its length and its shape tell a piece from a command. So a command that looks like a piece gets a [mark](Payload).
 //!
-//! **Architecture invariant: half a command is never applied.** If leaders have dropped a piece to make room, the last
-//! piece has no effect, and its client begins again.
+//! **Architecture invariant: half a command is never applied.** If a piece is missing, the last piece has no effect.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -24,15 +20,24 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::invariants::{Invariants, holds};
-use super::limits::{MAX_COMMAND, MAX_JOINED, MAX_STRIDE, STORED_PIECES};
+use super::limits::MAX_COMMAND;
 use super::machine::Answer;
 use super::message::Instance;
 use super::rules::Rules;
 
-/// The size of a piece with the least stride.
-pub const PIECE: usize = HEAD + MAX_COMMAND;
+/// The maximum size of a command in pieces.
+const MAX_JOINED: usize = 2 << 20;
+
+const MAX_STRIDE: usize = 40 * 1024;
+
+/// The maximum number of pieces that wait for the rest of their commands. It decides which commands are applied, so it never
+/// changes.
+const STORED_PIECES: usize = 1024;
 
 const HEAD: usize = 32;
+
+/// No piece has this head.
+const MARK: [u8; HEAD] = [0xff; HEAD];
 
 /// The answer to a last piece that has had no effect. No real reply is too long at this length.
 pub const INCOMPLETE: Answer = Answer::TooLong(0);
@@ -42,6 +47,44 @@ const STALE: u64 = 2 * STORED_PIECES as u64;
 
 /// Tells which pieces belong together: a client's number, and a number that this client uses only once.
 pub type Label = (u128, u64);
+
+/// What the payload of a decree stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Payload<'a> {
+    Command(&'a [u8]),
+    Piece(Piece<'a>),
+}
+
+impl<'a> Payload<'a> {
+    #[inline]
+    pub fn decode(payload: &'a [u8]) -> Self {
+        if payload.len() <= MAX_COMMAND {
+            return Payload::Command(payload);
+        }
+        match (payload.strip_prefix(&MARK), Piece::decode(payload)) {
+            (Some(command), _) => Payload::Command(command),
+            (None, Some(piece)) => Payload::Piece(piece),
+            (None, None) => Payload::Command(payload),
+        }
+    }
+
+    /// Returns the payload for a command: the command itself, after a mark if it would be read as something else.
+    #[inline]
+    pub fn encode(command: Arc<[u8]>) -> Arc<[u8]> {
+        match Payload::decode(&command) {
+            Payload::Command(read) if read.len() == command.len() => command,
+            _ => [&MARK[..], &command].concat().into(),
+        }
+    }
+
+    /// Returns the size of the whole command.
+    pub fn size(self) -> usize {
+        match self {
+            Payload::Command(command) => command.len(),
+            Payload::Piece(piece) => piece.whole,
+        }
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Piece<'a> {
@@ -54,14 +97,12 @@ pub struct Piece<'a> {
 
 impl<'a> Piece<'a> {
     /// Returns the stride with which a command of this size needs one piece less, or else the least stride.
-    ///
-    /// It leaves at least two pieces. A client relies on that to judge the refusal of a last piece.
     pub fn even_stride(whole: usize) -> usize {
         let stride = whole.div_ceil((whole / MAX_COMMAND).max(2));
         if (MAX_COMMAND..=MAX_STRIDE).contains(&stride) { stride } else { MAX_COMMAND }
     }
 
-    /// Encodes the piece with this index. The command has `command.len().div_ceil(stride)` pieces.
+    /// Encodes the piece with this index, for checks. The command has `command.len().div_ceil(stride)` pieces.
     pub fn of(command: &[u8], (client, number): Label, stride: usize, index: usize) -> Arc<[u8]> {
         let offset = (index * stride).min(command.len().saturating_sub(stride));
         let [at, whole] = [offset, command.len()].map(|it| (it as u32).to_le_bytes());
@@ -70,9 +111,8 @@ impl<'a> Piece<'a> {
     }
 
     /// Returns `None` unless the payload is a sound piece.
-    #[inline]
-    pub fn decode(payload: &'a [u8]) -> Option<Self> {
-        if !(PIECE..=HEAD + MAX_STRIDE).contains(&payload.len()) {
+    fn decode(payload: &'a [u8]) -> Option<Self> {
+        if !(HEAD + MAX_COMMAND..=HEAD + MAX_STRIDE).contains(&payload.len()) {
             return None;
         }
         let (client, rest) = payload.split_first_chunk()?;
@@ -224,6 +264,19 @@ mod tests {
     }
 
     #[test]
+    fn a_command_is_read_as_it_was_given_even_if_it_looks_like_a_piece_or_has_a_mark() {
+        let piece = Piece::of(&command(100_000), (1, 0), MAX_COMMAND, 0);
+        let marked = Payload::encode(Arc::clone(&piece));
+        let plain = [MARK.to_vec(), command(MAX_COMMAND + HEAD), command(1 << 20)];
+        let plain = plain.map(|command| (Arc::from(command), 0));
+        for (command, added) in [(piece, HEAD), (marked, HEAD)].into_iter().chain(plain) {
+            let payload = Payload::encode(Arc::clone(&command));
+            assert_eq!(payload.len(), command.len() + added);
+            assert!(Payload::decode(&payload) == Payload::Command(&command));
+        }
+    }
+
+    #[test]
     fn pieces_with_different_strides_give_nothing() {
         let (command, pieces) = (command(100_000), &mut Pieces::default());
         let even = Piece::even_stride(command.len());
@@ -261,7 +314,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn only_a_piece_that_a_client_makes_is_decoded(
+        fn only_a_piece_that_a_client_has_made_is_decoded(
             offset in prop_oneof![any::<u32>(), (0..70_u32).prop_map(|it| it << 15)],
             whole in prop_oneof![any::<u32>(), (0..70_u32).prop_map(|it| it << 15), Just(100_000)],
             stride in prop_oneof![Just(MAX_COMMAND), Just(33_334), MAX_COMMAND - 1..=MAX_STRIDE + 1],

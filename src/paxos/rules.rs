@@ -11,6 +11,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use std::sync::Arc;
+
 use super::acceptor;
 use super::block::Block;
 use super::epoch::{DiskId, Epoch, Participant, Roster};
@@ -27,6 +29,7 @@ use super::message::{
     Ballot, Batch, ClientId, CommandRef, Decree, Instance, LeaderId, Message, Refusal, RequestId,
     Vote,
 };
+use super::pieces::Payload;
 use super::quorum::{AcceptorId, AcceptorSet, Members};
 use super::session::{AfterRefusal, Outcome, Rejected, Unknown};
 use super::storage::{Record, Storage};
@@ -232,7 +235,9 @@ pub struct Rules {
     pub keeps_a_copy: fn(&Members, LeaderId) -> bool,
     /// Whether a primary steps down when it asks a successor: no, because that one may never campaign (Ongaro 3.10).
     pub resigns: fn() -> bool,
-    /// Whether a decree counts as a piece of a large command, given its stride. Version 7 of the protocol knows only one.
+    /// The payload in which a client sends a command. One that looks like a stored piece gets a mark.
+    pub payload_of: fn(command: Arc<[u8]>) -> Arc<[u8]>,
+    /// Whether a decree counts as a piece of a large command, given its stride.
     pub is_piece: fn(stride: usize) -> bool,
     /// Whether a large command is applied, given the number of its pieces that have come, and of all its pieces.
     pub is_joined: fn(come: usize, all: usize) -> bool,
@@ -339,6 +344,7 @@ pub const PAXOS: Rules = Rules {
     stands: Members::is_electable,
     keeps_a_copy: Members::is_electable,
     resigns: || false,
+    payload_of: Payload::encode,
     is_piece: |_| true,
     is_joined: |come, all| come == all,
     has_command: |instance, applied| instance < applied,

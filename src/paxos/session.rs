@@ -13,21 +13,17 @@
 //! **Architecture invariant: a sent request counts as rejected only if no leader can have taken
 //! it.** If one leader refuses a request, another may still have an earlier copy.
 
-mod large;
-
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use synod_base::queue_map::QueueMap;
 use thiserror::Error;
 
-use self::large::Large;
-pub use self::large::PieceSettings;
 use super::executor::Done;
 use super::invariants::{Invariants, holds};
-use super::limits::{MAX_COMMAND, MAX_JOINED};
+use super::limits::{LARGEST_COMMAND, MAX_COMMAND};
 use super::message::{ClientId, Command, Instance, LeaderId, Message, Refusal, RequestId};
-use super::pieces::Piece;
+use super::pieces::INCOMPLETE;
 use super::rules::{PAXOS, Rules};
 
 /// What a client knows about the outcome of its request.
@@ -44,7 +40,7 @@ pub enum Outcome {
 /// The reason why a command will never be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Error)]
 pub enum Rejected {
-    /// The command has more than 2 MiB, or more than the state machine
+    /// The command has more than 10 MiB, or more than the state machine
     /// [takes](crate::StateMachine::largest_command).
     #[error("the command is too large")]
     TooLarge,
@@ -61,7 +57,7 @@ pub enum Rejected {
     #[error("nobody is primary, so nobody has taken it on; synod status tells why")]
     NoPrimary,
     /// The client gave up before it sent the command, because too many of its earlier requests were
-    /// unanswered. Or the leaders had no room for the pieces of a large command under this name.
+    /// unanswered.
     #[error("earlier requests were not answered, so it was not sent")]
     NoRoom,
 }
@@ -215,9 +211,6 @@ pub struct Session {
     /// name.
     waiting: VecDeque<(Handle, Option<Arc<[u8]>>)>,
     sent: QueueMap<RequestId, Sent>,
-    /// The commands that go in pieces. Invariant: each has a piece that waits or was sent.
-    large: Vec<Large>,
-    piece_settings: PieceSettings,
     route: Route,
 }
 
@@ -237,8 +230,6 @@ impl Session {
             apart: 0,
             waiting: VecDeque::new(),
             sent: QueueMap::default(),
-            large: Vec::new(),
-            piece_settings: PieceSettings::USUAL,
             route: Route::new(leaders, first),
         }
     }
@@ -247,10 +238,6 @@ impl Session {
     /// the start.
     pub fn open_from_the_start(self) -> Self {
         Session { lease: Lease::Held(Instance(0)), ..self }
-    }
-
-    pub fn with_piece_settings(self, piece_settings: PieceSettings) -> Self {
-        Session { piece_settings, ..self }
     }
 
     pub fn number(&self) -> u128 {
@@ -284,45 +271,33 @@ impl Session {
         self.waiting.is_empty() && self.sent.is_empty()
     }
 
-    /// Returns the handles that callers have got for requests without an outcome, in no order.
-    pub fn unsettled(&self) -> impl Iterator<Item = Handle> {
-        let is_piece = |handle: &Handle| self.large.iter().any(|large| large.open.contains(handle));
-        let small = self.handles().filter(move |handle| !is_piece(handle));
-        small.chain(self.large.iter().map(|large| large.handle))
-    }
-
     /// Returns true if a request with this name was sent, and has no outcome yet.
     pub fn awaits(&self, id: RequestId) -> bool {
         self.sent.get(&id).is_some()
     }
 
-    /// Returns the handle that the caller has got for a request that was sent, or for the command that it is a piece of.
+    /// Returns the handle of a request that was sent.
     pub fn handle_of(&self, id: RequestId) -> Option<Handle> {
-        let own = self.sent.get(&id)?.handle;
-        let large = self.large.iter().find(|large| large.open.contains(&own));
-        Some(large.map_or(own, |large| large.handle))
+        Some(self.sent.get(&id)?.handle)
     }
 
-    /// Returns the handles of the requests and pieces that wait or were sent.
-    fn handles(&self) -> impl Iterator<Item = Handle> {
+    /// Returns the handles of the requests without an outcome, in no order.
+    pub fn unsettled(&self) -> impl Iterator<Item = Handle> {
         let waiting = self.waiting.iter().map(|(handle, _)| *handle);
         waiting.chain(self.sent.values().map(|sent| sent.handle))
     }
 
     pub fn oldest(&self) -> Option<Handle> {
-        self.handles().min()
+        self.unsettled().min()
     }
 
     #[inline]
-    pub fn propose(&mut self, payload: Arc<[u8]>, asking: &mut Asking) -> Handle {
-        if payload.len() > MAX_JOINED {
+    pub fn propose(&mut self, command: Arc<[u8]>, asking: &mut Asking) -> Handle {
+        if command.len() > LARGEST_COMMAND {
             return self.refuse_too_large(asking);
         }
-        if payload.len() > MAX_COMMAND {
-            return self.propose_large(payload, None, asking);
-        }
         let idle = self.is_idle();
-        let handle = self.enqueue(Some(payload));
+        let handle = self.enqueue(Some((asking.rules.payload_of)(command)));
         self.go_on(idle, asking);
         handle
     }
@@ -382,32 +357,21 @@ impl Session {
     /// If the client's window has the same size as before, the repeated request acknowledges only
     /// requests that were already too old for that window. Leaders keep the answers to all requests
     /// that the client may still repeat.
-    pub fn resume(&mut self, id: RequestId, payload: Arc<[u8]>, asking: &mut Asking) -> Handle {
-        let sent = self.sent.get(&id).map(|sent| sent.handle);
-        let is_it =
-            |it: &&Large| it.name == Some(id) || sent.is_some_and(|sent| it.open.contains(&sent));
-        if let Some(handle) = self.large.iter().find(is_it).map(|large| large.handle).or(sent) {
+    pub fn resume(&mut self, id: RequestId, command: Arc<[u8]>, asking: &mut Asking) -> Handle {
+        if let Some(handle) = self.handle_of(id) {
             return handle;
         }
-        if payload.len() > MAX_JOINED {
+        if command.len() > LARGEST_COMMAND {
             return self.refuse_too_large(asking);
         }
         if id.client.number == self.number {
             self.next = self.next.max(id.sequence.saturating_add(1));
         }
-        if payload.len() > MAX_COMMAND {
-            return self.propose_large(payload, Some(id), asking);
-        }
         let idle = self.is_idle();
-        let handle = self.send_again(id, payload, asking);
-        self.go_on(idle, asking);
-        handle
-    }
-
-    fn send_again(&mut self, id: RequestId, payload: Arc<[u8]>, asking: &mut Asking) -> Handle {
         let handle = self.number_apart();
         let acknowledged = (asking.rules.resumed_acknowledges)(id.sequence, self.window);
-        self.send_new(id, handle, acknowledged, payload, asking);
+        self.send_new(id, handle, acknowledged, (asking.rules.payload_of)(command), asking);
+        self.go_on(idle, asking);
         handle
     }
 
@@ -420,8 +384,7 @@ impl Session {
     /// against the window.
     pub fn give_up(&mut self, handle: Handle, asking: &mut Asking) {
         let idle = self.is_idle();
-        let large = self.large.iter().find(|large| large.handle == handle);
-        self.abandon(large.and_then(|it| it.open.first().copied()).unwrap_or(handle), asking);
+        self.abandon(handle, asking);
         self.go_on(idle, asking);
     }
 
@@ -472,6 +435,10 @@ impl Session {
     pub fn on_message(&mut self, from: LeaderId, message: Message, asking: &mut Asking) {
         let idle = self.is_idle();
         match message {
+            // A stored log has only some pieces under this name.
+            Message::Reply { id, done } if done.answer == INCOMPLETE => {
+                self.settle(id, Outcome::Rejected(Rejected::NoRoom), asking);
+            }
             Message::Reply { id, done } => self.settle(id, Outcome::Done(done), asking),
             Message::Redirect { id, primary } => self.on_redirect(from, id, primary, asking),
             Message::Refused { id, reason } => self.on_refused(id, reason, asking),
@@ -531,23 +498,13 @@ impl Session {
             "a lease is asked for, and nothing waits for it",
         )?;
         holds(!waits || self.lease != Lease::Closed, "a request waits, and no lease is asked for")?;
-        let mut all: Vec<Handle> = self.handles().collect();
+        let mut all: Vec<Handle> = self.unsettled().collect();
         holds(
             all.iter().all(|handle| handle.0 < self.next || handle.0 >= APART),
             "a request has a number that is still to be given",
         )?;
         all.sort_unstable();
-        holds(all.is_sorted_by(|one, next| one < next), "two requests have one handle")?;
-        for large in &self.large {
-            let is_under_way = |piece| all.binary_search(piece).is_ok();
-            let count = 1..=self.piece_settings.at_once;
-            holds(
-                count.contains(&large.open.len()),
-                "a large command has no piece under way, or too many",
-            )?;
-            holds(large.open.iter().all(is_under_way), "a large command waits for a lost piece")?;
-        }
-        Ok(())
+        holds(all.is_sorted_by(|one, next| one < next), "two requests have one handle")
     }
 
     /// Checks that the session uses no sequence number again, and accepts no lease that has ended.
@@ -599,11 +556,7 @@ impl Session {
     }
 
     fn on_refused(&mut self, id: RequestId, reason: Refusal, asking: &mut Asking) {
-        let Some(sent) = self.sent.get(&id) else { return };
-        // The other pieces were taken, so this leader has a program from before the cluster's version.
-        if reason == Refusal::TooLarge
-            && Piece::decode(&sent.payload).is_some_and(|it| it.is_last())
-        {
+        if !self.awaits(id) {
             return;
         }
         if reason == Refusal::Expired && self.leave(id.client) {
@@ -667,9 +620,6 @@ impl Session {
     /// timer running exactly while requests are unanswered.
     #[inline]
     fn go_on(&mut self, was_idle: bool, asking: &mut Asking) {
-        if !self.large.is_empty() {
-            self.send_pieces(asking);
-        }
         if !self.waiting.is_empty() {
             self.send_waiting(asking);
         }

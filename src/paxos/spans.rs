@@ -95,6 +95,13 @@ impl<T: Copy> Spans<T> {
         })
     }
 
+    /// The tags within these instances, each with the instances of its span, in order.
+    pub fn tags(&self, within: Range<Instance>) -> impl Iterator<Item = (T, Range<Instance>)> {
+        self.touching(within.clone()).map(move |(first, tag, block)| {
+            (*tag, within.start.max(*first)..within.end.min(span(*first, block).end))
+        })
+    }
+
     /// The entries within these instances, in order.
     pub fn entries(
         &self,

@@ -9,8 +9,8 @@ use super::keys::{Access, Quota};
 use super::sender;
 use crate::membership::party::Party;
 
-/// The maximum size of all datagrams in a turn, in bytes. If the datagrams of a turn have at most this many bytes, the
-/// records of the turn fit into one segment of the journal.
+/// The maximum size of all frames in a turn, in bytes, unless the last one has a large command. The records of such a turn
+/// fit into one segment of the journal.
 pub const BATCH_BYTES: usize = 128 * MAX_DATAGRAM;
 
 /// A datagram that has arrived.

@@ -49,9 +49,7 @@ impl Access {
             Kind::Protocol if self == Access::Writer => true,
             Kind::Protocol => requests::commands(frame.body())
                 .is_some_and(|all| all.iter().all(|it| it.id.is_read())),
-            Kind::Report | Kind::Handshake | Kind::Notice | Kind::References | Kind::Receipts => {
-                false
-            }
+            Kind::Report | Kind::Handshake | Kind::Notice | Kind::Log | Kind::Receipts => false,
         }
     }
 }

@@ -3,7 +3,7 @@
 //! ```text
 //! 0..4    CRC-32 of all bytes that follow
 //! 4..6    the kind of the contents: "sy" protocol messages, "si" status request, "sr" report,
-//!         "sh" handshake, "sn" notice, "st" transfer of a snapshot, "sv" references to batches,
+//!         "sh" handshake, "sn" notice, "st" transfer of a snapshot, "sl" messages of the log,
 //!         "sg" gossip message, "sc" receipts
 //! 6       version of the protocol
 //! 7..23   digest of the cluster's identity
@@ -32,10 +32,10 @@ pub mod certificates;
 pub mod datagram;
 pub mod gossip;
 pub mod keys;
+pub mod log;
 pub mod me;
 pub mod notice;
 pub mod receipt;
-pub mod reference;
 pub mod requests;
 pub mod trial;
 
@@ -48,7 +48,7 @@ use serde::de::DeserializeOwned;
 use synod_base::codec::checksum::crc;
 use synod_base::codec::{self, DecodeError, EncodeError};
 use synod_paxos::Message;
-use synod_paxos::limits::MAX_DATAGRAM;
+use synod_paxos::limits::{MAX_DATAGRAM, MAX_FRAME};
 use thiserror::Error;
 
 use self::datagram::Datagram;
@@ -95,7 +95,7 @@ pub enum Kind {
     Notice,
     /// The frame contains a message about a snapshot file.
     Transfer,
-    References,
+    Log,
     Gossip,
     Receipts,
 }
@@ -108,7 +108,7 @@ impl Kind {
         Kind::Handshake,
         Kind::Notice,
         Kind::Transfer,
-        Kind::References,
+        Kind::Log,
         Kind::Gossip,
         Kind::Receipts,
     ];
@@ -126,7 +126,7 @@ impl Kind {
             Kind::Handshake => *b"sh",
             Kind::Notice => *b"sn",
             Kind::Transfer => *b"st",
-            Kind::References => *b"sv",
+            Kind::Log => *b"sl",
             Kind::Gossip => *b"sg",
             Kind::Receipts => *b"sc",
         }
@@ -234,18 +234,18 @@ pub enum WireError {
     /// The frame contains several messages where only one is expected.
     #[error("{0} messages in a frame that should hold one")]
     Count(usize),
-    /// The message cannot be encoded, or is larger than any datagram.
+    /// The message cannot be encoded, or is larger than any frame.
     #[error("the message cannot be encoded: {0}")]
     Encode(#[from] EncodeError),
     /// An actor tried to save a record under Stateright's runtime, which cannot save records safely.
     #[error("nothing may be saved here: memory only")]
     NoStorage,
-    #[error("{0} bytes are more than the {MAX_DATAGRAM} of a datagram")]
+    #[error("{0} bytes are more than the {MAX_FRAME} of a frame")]
     TooLarge(usize),
 }
 
 /// The maximum size of all messages in a frame, in bytes.
-pub(super) const BODY: usize = MAX_DATAGRAM - HEADER;
+pub(super) const BODY: usize = MAX_FRAME - HEADER;
 
 /// A frame that is being filled with messages to one destination.
 #[derive(Debug)]
@@ -385,7 +385,7 @@ pub(crate) fn channel(bytes: &[u8]) -> u16 {
 
 /// Checks the checksum of a frame, and decodes the header. The messages in the frame are decoded later.
 pub fn open(bytes: &[u8]) -> Result<Opened<'_>, WireError> {
-    if bytes.len() > MAX_DATAGRAM {
+    if bytes.len() > MAX_FRAME {
         return Err(WireError::TooLarge(bytes.len()));
     }
     let short = WireError::Short(bytes.len());
@@ -440,9 +440,14 @@ impl<'a> Opened<'a> {
         if self.kind != T::KIND {
             return Err(WireError::Kind(self.kind));
         }
-        let mut messages = Vec::with_capacity(self.body.len().div_ceil(size_of::<T>().max(1)));
+        let bundled = self.body.len().min(BUNDLE);
+        let mut messages = Vec::with_capacity(bundled.div_ceil(size_of::<T>().max(1)));
         let mut body = self.body;
         while !body.is_empty() {
+            // Many small messages would take much more memory than their frame.
+            if self.body.len() - body.len() > MAX_DATAGRAM {
+                return Err(WireError::Count(messages.len() + 1));
+            }
             messages.push(T::take(&mut body)?);
         }
         Ok(messages)
@@ -469,8 +474,8 @@ mod tests {
     use std::assert_matches;
 
     use proptest::prelude::*;
-    use synod_paxos::limits::{MAX_COMMAND, MAX_REPLY, MAX_STRIDE, PAGE};
-    use synod_paxos::pieces::Piece;
+    use synod_paxos::limits::{LARGEST_COMMAND, MAX_COMMAND, MAX_REPLY, PAGE};
+    use synod_paxos::pieces::Payload;
     use synod_paxos::{
         AcceptorId, Answer, Ballot, ClientId, Command, Decree, Done, Instance, LeaderId, RequestId,
         Vote,
@@ -572,8 +577,8 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_page_of_the_largest_commands_fits_a_datagram() {
-        let payload = Piece::of(&[0; 2 * MAX_STRIDE], (0, 0), MAX_STRIDE, 0);
+    fn the_largest_page_of_the_usual_commands_fits_a_datagram() {
+        let payload = vec![0; MAX_COMMAND].into();
         let client = ClientId { lease_start: Instance(u64::MAX), number: u128::MAX };
         let id = RequestId { client, sequence: u64::MAX };
         let decree = Decree::Command(Command { id, acknowledged: u64::MAX, payload });
@@ -609,40 +614,54 @@ mod tests {
     }
 
     #[test]
-    fn a_page_of_the_smallest_decrees_fits_a_datagram_even_if_the_largest_ends_it() {
+    fn a_page_of_the_smallest_decrees_fits_a_frame_even_if_the_largest_ends_it() {
         let ballot = Ballot { round: u32::MAX, leader: LeaderId(u16::MAX) };
         let vote = Vote { instance: Instance(u64::MAX), ballot, decree: Decree::Noop };
         let count = PAGE.div_ceil(Decree::Noop.size());
         let (from, next) = (Instance(u64::MAX), None);
-        let payload = Piece::of(&[0; 2 * MAX_STRIDE], (0, 0), MAX_STRIDE, 0);
+        let payload = Payload::encode(vec![0xff; LARGEST_COMMAND].into());
         let largest =
             Decree::Command(Command { id: RequestId::default(), acknowledged: 0, payload });
         let mut votes = vec![vote.clone(); count];
         votes.push(Vote { decree: largest, ..vote });
         let promise = Message::Promise { ballot, from, votes, next, end: None };
-        assert!(encode_one(HEADERS, &promise).unwrap().len() <= MAX_DATAGRAM);
+        assert!(encode_one(HEADERS, &promise).unwrap().len() <= MAX_FRAME);
     }
 
     /// A receiver can read the longest message that can be sent, and longer messages are refused.
     #[test]
-    fn a_message_fits_a_datagram_to_the_byte() {
+    fn a_message_fits_a_frame_to_the_byte() {
         let request = |payload: usize| {
             let payload = vec![7; payload].into();
             Message::Request(Command { id: RequestId::default(), acknowledged: 0, payload })
         };
-        let fixed = codec::to_vec(&request(MAX_COMMAND), BODY).unwrap().len() - MAX_COMMAND;
-        for less in 0..300 {
+        let fixed = codec::to_vec(&request(1 << 20), BODY).unwrap().len() - (1 << 20);
+        for less in 0..2 {
             let message = request(BODY - fixed - less);
             let frame = encode_one(HEADERS, &message).unwrap();
-            assert_eq!(frame.len(), MAX_DATAGRAM - less);
-            assert_eq!(open(&frame).unwrap().message::<Message>().unwrap(), message);
+            assert_eq!(frame.len(), MAX_FRAME - less);
+            assert_eq!(
+                open(&frame).unwrap().message::<Message>().ok().map(|it| it == message),
+                Some(true)
+            );
         }
-        for more in 1..300 {
+        for more in 1..3 {
             let error = encode_one(HEADERS, &request(BODY - fixed + more)).unwrap_err();
             assert!(matches!(error, WireError::Encode(EncodeError::TooLong(BODY))), "{error}");
-            let read = decode::<Message>(&vec![0; MAX_DATAGRAM + more]);
+            let read = decode::<Message>(&vec![0; MAX_FRAME + more]);
             assert_matches!(read, Err(WireError::TooLarge(_)));
         }
+    }
+
+    #[test]
+    fn only_a_single_message_makes_a_frame_large() {
+        let request = Command { id: RequestId::default(), acknowledged: 0, payload: [].into() };
+        let one = codec::to_vec(&Message::Request(request), BODY).unwrap();
+        let header = &encode_one(HEADERS, &StatusRequest::Panics).unwrap()[4..HEADER];
+        let header = [&Kind::Protocol.name(), &header[2..]].concat();
+        let flood = one.repeat(MAX_DATAGRAM);
+        assert_matches!(decode::<Message>(&sealed(&header, &flood)), Err(WireError::Count(_)));
+        assert!(requests::commands(&flood).is_none());
     }
 
     #[test]

@@ -1,8 +1,10 @@
 //! Encodes and decodes requests and replies [field by field](synod_base::codec::fields). The bytes are those of the codec.
 
 use synod_base::codec::fields::{Reader, Writer};
-use synod_paxos::limits::{MAX_COMMAND, MAX_REPLY};
+use synod_paxos::limits::{MAX_COMMAND, MAX_DATAGRAM, MAX_REPLY};
 use synod_paxos::{Answer, ClientId, Command, CommandRef, Done, Instance, Message, RequestId};
+
+use super::BUNDLE;
 
 /// The indexes of [`Message::Request`], [`Message::Reply`] and [`Answer::Reply`] in their enums.
 const REQUEST: u8 = 0;
@@ -53,9 +55,12 @@ pub(super) fn take_reply(bytes: &mut &[u8]) -> Option<Message> {
 
 /// The commands in the body of a frame; `None` unless the frame has only requests that any client may send.
 pub(crate) fn commands(body: &[u8]) -> Option<Vec<CommandRef<'_>>> {
-    let mut commands = Vec::with_capacity(body.len() / size_of::<CommandRef<'_>>());
+    let mut commands = Vec::with_capacity(body.len().min(BUNDLE) / size_of::<CommandRef<'_>>());
     let mut from = Reader(body);
     while !from.0.is_empty() {
+        if body.len() - from.0.len() > MAX_DATAGRAM {
+            return None;
+        }
         let id = read_head(&mut from, REQUEST)?;
         let command = CommandRef { id, acknowledged: from.u64()?, payload: from.bytes()? };
         commands.push(Some(command).filter(|command| !command.is_reserved())?);

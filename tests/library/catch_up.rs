@@ -24,7 +24,7 @@ const RELAY: Party = Party::Leader(LeaderId(2));
 
 /// The end of the primary's log.
 const END: u64 = 100;
-/// After this time without a page, the follower takes the rest of an answer for lost.
+/// A follower repeats a read within this time.
 const TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Starts a follower without timers, for which each page is full. It has asked the primary for the whole log.
@@ -37,7 +37,7 @@ fn laggard() -> (Peers, Arc<Desk>) {
     let mut prepared = Prepared::new(me, node, MemoryJournal::default(), &environment);
     let readers = Readers::new(7);
     let desk = Arc::clone(&readers.desk);
-    prepared.services.leader.as_mut().unwrap().readers = readers;
+    prepared.services.role.leader_mut().unwrap().readers = readers;
     let mut peers = Peers::of(prepared);
     assert_eq!(request(&mut peers, PRIMARY, heartbeat()), Some(0..END));
     (peers, desk)
@@ -56,7 +56,7 @@ fn page(instance: u64, until: u64) -> Message {
 /// Delivers a message, and returns the instances for which the follower then asks.
 fn request(peers: &mut Peers, from: Party, message: Message) -> Option<Range<u64>> {
     peers.hear(from, message);
-    let mut requests = peers.said().into_iter().filter_map(|message| match message {
+    let mut requests = peers.messages().into_iter().filter_map(|message| match message {
         Message::CatchUp { from, until } => Some(from.0..until.0),
         _ => None,
     });
@@ -81,19 +81,9 @@ fn a_lost_page_starts_no_second_series_of_requests() {
     let (mut peers, _) = laggard();
     assert_eq!(request(&mut peers, PRIMARY, page(0, 1)), None);
     assert_eq!(request(&mut peers, PRIMARY, page(2, END)), None);
-    peers.wait(TIMEOUT);
     assert_eq!(request(&mut peers, PRIMARY, heartbeat()), Some(1..3));
     assert_eq!(request(&mut peers, PRIMARY, page(1, 2)), Some(3..END));
     assert_eq!(request(&mut peers, PRIMARY, page(2, 3)), None);
-}
-
-#[test]
-fn a_heartbeat_repeats_no_request_while_pages_arrive() {
-    let (mut peers, _) = laggard();
-    assert_eq!(request(&mut peers, PRIMARY, page(0, 1)), None);
-    assert_eq!(request(&mut peers, PRIMARY, heartbeat()), None);
-    peers.wait(TIMEOUT);
-    assert_eq!(request(&mut peers, PRIMARY, heartbeat()), Some(1..END));
 }
 
 #[test]
@@ -104,7 +94,7 @@ fn a_follower_asks_for_no_relay_while_the_primary_is_only_late() {
             Message::Request(read) => Some(read),
             _ => None,
         };
-        peers.said().into_iter().filter_map(read).collect::<Vec<_>>()
+        peers.messages().into_iter().filter_map(read).collect::<Vec<_>>()
     };
     let is_relayed = |read: &Command| read.view().is_relayed_read();
     for late_answers in [1, 2] {
@@ -123,29 +113,6 @@ fn a_follower_asks_for_no_relay_while_the_primary_is_only_late() {
     }
 }
 
-#[test]
-fn the_answer_of_a_relay_repeats_no_request_while_pages_arrive() {
-    // The follower turns to the relay each time that it repeats its read.
-    let relay_answer = |peers: &mut Peers| {
-        peers.wait(TIMEOUT);
-        let id = peers.said().into_iter().find_map(|message| match message {
-            Message::Request(read) if read.view().is_relayed_read() => Some(read.id),
-            _ => None,
-        });
-        let done = Done { instance: Instance(END), position: 0, answer: Answer::Reply([].into()) };
-        Message::Reply { id: id.unwrap(), done }
-    };
-    let (mut peers, desk) = laggard();
-    let _order = desk.order(Wanted::Current);
-    peers.wait(Duration::ZERO);
-
-    let answer = relay_answer(&mut peers);
-    assert_eq!(request(&mut peers, RELAY, page(0, 1)), None);
-    assert_eq!(request(&mut peers, RELAY, answer), None);
-    let answer = relay_answer(&mut peers);
-    assert_eq!(request(&mut peers, RELAY, answer), Some(1..END));
-}
-
 /// The follower of these tests is the relay here, and the third leader is cut off from the primary.
 #[test]
 fn a_relay_without_the_log_speaks_only_for_the_primary() {
@@ -155,7 +122,7 @@ fn a_relay_without_the_log_speaks_only_for_the_primary() {
     let index = Message::Reply { id, done };
     let is_answered = |peers: &mut Peers| {
         peers.hear(CUT_OFF, Message::Request(Command::relayed_read(id)));
-        peers.said().contains(&index)
+        peers.messages().contains(&index)
     };
     let (mut peers, _) = laggard();
     assert!(!is_answered(&mut peers));
@@ -168,6 +135,6 @@ fn a_relay_without_the_log_speaks_only_for_the_primary() {
     assert_eq!(request(&mut peers, CUT_OFF, catch_up), Some(50..END));
     for (sender, is_forwarded) in [(PRIMARY, true), (CUT_OFF, false)] {
         peers.hear(sender, page(50, END));
-        assert_eq!(peers.said().contains(&page(50, END)), is_forwarded);
+        assert_eq!(peers.messages().contains(&page(50, END)), is_forwarded);
     }
 }

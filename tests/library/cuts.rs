@@ -3,6 +3,7 @@
 use std::assert_matches;
 use std::time::Duration;
 
+use synod_machine::kv::KvCommand;
 use synod_paxos::AcceptorId;
 use synod_systems::mutants::mutant;
 
@@ -129,6 +130,11 @@ fn a_deposed_primary_spoils_no_backup_and_keeps_no_vote_that_has_lost() {
         cluster.pass(2 * SECOND);
         let primary = cluster.primary();
         let links = cluster.isolate(primary);
+        // A few proposals that the acceptor has missed would come unasked.
+        for key in 0..4 {
+            cluster
+                .ask(&KvCommand::Put { key: vec![key], value: vec![7; 30_000] }.encode().unwrap());
+        }
         cluster.pass(WITHIN);
         cluster.repair(&links);
         cluster.try_finish().err().map(|failure| failure.what)

@@ -24,7 +24,7 @@ fn each_kind_of_message_is_heard_after_it_was_lost() {
         let mut cluster = Script::new(patient(has_quic));
         cluster.primary();
         cluster.add_load(20 * MILLI);
-        for _ in 0..4 {
+        for _ in 0..6 {
             for cut in [Script::isolate, Script::mute] {
                 let primary = cluster.primary();
                 let links = cut(&mut cluster, primary);
@@ -46,18 +46,26 @@ fn each_kind_of_message_is_heard_after_it_was_lost() {
 fn a_host_that_withholds_one_kind_of_message_is_found() {
     for kind in KINDS {
         let options = Options::default().with_fault(ShellFault::Withheld(kind));
-        let mut cluster = Script::of(&scenario(patient(false)), options);
+        let mut settings = patient(false);
+        // A follower need not ask for what its own acceptor has.
+        if kind == Answer || kind == Question {
+            for machine in &mut settings.machines[1..] {
+                machine.has_acceptor = false;
+            }
+        }
+        let mut cluster = Script::of(&scenario(settings), options);
         let mut run = || {
             cluster.try_pass(SECOND)?;
             cluster.add_load(20 * MILLI);
+            cluster.try_pass(SECOND)?;
             // A member that has missed decrees asks for them.
-            let behind = (cluster.current_primary().unwrap_or(0) + 1) % 3;
+            let behind = if cluster.current_primary() == Some(1) { 2 } else { 1 };
             let links = cluster.isolate(behind);
             cluster.try_pass(100 * MILLI)?;
             cluster.repair(&links);
             cluster.try_pass(10 * SECOND)
         };
-        let failure = run().expect_err("nothing is noticed").what;
+        let failure = run().expect_err(&format!("{kind:?} is not missed")).what;
         assert!(failure.contains(&format!("never hears a {kind:?} ")), "{kind:?}: {failure}");
     }
 }

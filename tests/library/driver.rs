@@ -458,14 +458,14 @@ fn are_done(ended: &[(SessionKey, Settled)]) -> bool {
 
 /// Each command takes longer than the retry timeout, and the socket holds only a few.
 #[test]
-fn a_slow_link_carries_each_command_and_each_piece_once() {
-    for (count, bytes, requests) in [(40, 32_000, 40), (2, 20 * MAX_COMMAND, 40)] {
+fn a_slow_link_carries_each_command_once() {
+    for (count, bytes) in [(40, 32_000), (2, 20 * MAX_COMMAND)] {
         let leaders = HandMade::new();
         leaders.0.lock().unwrap().time_per_byte = Duration::from_micros(2);
         let (mut driver, keys) = driver(&leaders, 1);
         propose_many(&mut driver, keys[0], (count, bytes), LONG);
         assert!(are_done(&ends(&mut driver, count)));
-        assert_eq!(leaders.sent(is_request).len(), requests);
+        assert_eq!(leaders.sent(is_request).len(), count);
         let busy = Duration::from_micros(2) * (count * bytes) as u32;
         let took = leaders.0.lock().unwrap().clock.elapsed();
         assert!(took < busy * 21 / 20, "the link was idle: {took:?}");

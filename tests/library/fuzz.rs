@@ -17,7 +17,7 @@ use synod_machine::kv::{KvCommand, KvReply, KvStore};
 use synod_paxos::{Message, Record, StateMachine};
 
 use crate::config::ClusterConfig;
-use crate::env::folder::{Folder, Helper, Maker, Medium};
+use crate::env::folder::{Folder, Helper, Maker, Medium, OpenFile};
 use crate::fixtures::samples::{Samples, encoded, identity, samples};
 use crate::host::membership::handshake::Handshake;
 use crate::membership::Membership;
@@ -28,8 +28,8 @@ use crate::storage::journal::disk::{JournalError, create, inspect};
 use crate::storage::journal::identity::{JournalId, Label};
 use crate::storage::journal::segment::SMALLEST_SEGMENT;
 use crate::wire::gossip::GossipMessage;
+use crate::wire::log::{Flow, Holdings, LogMessage, Position, Probe, Reference};
 use crate::wire::notice::Notice;
-use crate::wire::reference::Reference;
 use crate::wire::{Framed, Header, WireError, encode_one, open};
 
 /// The maximum number of allocated bytes for each input byte. A no-op takes one byte in a page, but about eighty bytes
@@ -300,7 +300,7 @@ fn targets(samples: &Samples) -> Vec<Target> {
         framed::<StatusRequest>("inquiry", 40, &samples.inquiries),
         framed::<Report>("report", 100, &samples.reports),
         framed::<Handshake>("handshake", 60, &samples.handshakes),
-        framed::<Reference>("votes", 40, &votes(&samples.messages)),
+        framed::<LogMessage>("log", 100, &log_messages(&samples.messages)),
         framed::<Notice>("notice", 40, &samples.notices),
         bare("greeting", 40, &greetings(), |mut bytes| {
             let known = Membership::from(&crate::fixtures::common::identity().cluster);
@@ -409,12 +409,24 @@ fn framed<T: Framed>(name: &'static str, weight: u32, samples: &[T]) -> Target {
     Target { name, weight, bodies, wrap: Box::new(wrap), read: Box::new(read), fixed: 0 }
 }
 
-fn votes(messages: &[Message]) -> Vec<Reference> {
-    let votes = messages.iter().filter_map(|message| match message {
-        Message::Accept(run) | Message::Accepted(run) => Some(Reference::of(0, run)),
-        _ => None,
-    });
-    votes.collect()
+fn log_messages(messages: &[Message]) -> Vec<LogMessage> {
+    let probe = Probe { flow: Flow::Decrees, number: 3 };
+    let position = Position { end: Default::default(), has_room: true };
+    let mut all = vec![LogMessage::Probe(probe), LogMessage::Answer(probe, Some(position))];
+    for message in messages {
+        if let Message::Accept(batch) | Message::Accepted(batch) = message {
+            let reference = Reference::of(0, batch);
+            let held = vec![(batch.ballot, batch.instances())];
+            all.extend([
+                LogMessage::Whole(message.clone()),
+                LogMessage::Accept(batch.ballot, reference.clone()),
+                LogMessage::Accepted(reference.clone()),
+                LogMessage::Chosen(reference),
+                LogMessage::Holdings(Holdings { epoch: 0, held, expected_from: Some(batch.first) }),
+            ]);
+        }
+    }
+    all
 }
 
 /// Gossip messages that tell of the next epoch.
@@ -455,6 +467,10 @@ impl Folder for Memory {
     fn read(&self, name: &str, most: usize) -> io::Result<Vec<u8>> {
         let bytes = self.0.get(name).filter(|bytes| bytes.len() <= most);
         bytes.cloned().ok_or(io::ErrorKind::NotFound.into())
+    }
+
+    fn open_to_read(&self, _: &str) -> io::Result<Box<dyn OpenFile>> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     fn make(&mut self, _: &str) -> io::Result<Box<dyn Medium>> {

@@ -136,7 +136,7 @@ fn with_snapshots<J>(
 ) -> Prepared<Node, J> {
     let mut prepared = prepared(leader(1), follower(Timing::NEVER), journal);
     prepared.storage = last.as_ref().map(|it| Storage(vec![Record::Snapshot(it.snapshot.clone())]));
-    prepared.services.leader.as_mut().unwrap().snapshots = Snapshots::new(snapshotter, last);
+    prepared.services.role.leader_mut().unwrap().snapshots = Snapshots::new(snapshotter, last);
     prepared
 }
 
@@ -172,9 +172,9 @@ fn an_acceptor_asks_once_a_turn_for_what_it_has_missed() {
     let mut peers = acceptor_with(MemoryJournal::default());
     let beat = |chosen| Message::Heartbeat { ballot: ballot(0), chosen: Instance(chosen) };
     peers.turn(vec![datagram(0, &[beat(3)]), datagram(0, &[beat(3), beat(4)])]);
-    let mut asked = peers.said::<Message>();
+    let mut asked = peers.messages();
     asked.retain(|message| matches!(message, Message::CatchUp { .. }));
-    assert_eq!(asked, [Message::CatchUp { from: Instance(0), until: Instance(3) }]);
+    assert_eq!(asked, [Message::CatchUp { from: Instance(0), until: Instance(4) }]);
 }
 
 /// A message must not be sent if the records that it depends on cannot be saved.
@@ -467,7 +467,7 @@ fn a_follower_knows_the_decrees_after_a_fetched_snapshot_at_once() {
     peers.turn(vec![from(header, &[later])]);
     let known = |peers: &Peers| peers.leader().learner().first_unchosen();
     assert_eq!(known(&peers), Instance(0));
-    let ask = Transfer::Ask { until: Instance(5), at: 0, pieces: 1 };
+    let ask = Transfer::Ask { until: Instance(5), at: 0 };
     let pieces = super::snapshots::answers(&mut other, leader(0).id().unwrap(), ask);
     for transfer in other.offer(Instance(5)).into_iter().chain(pieces) {
         let bytes = encode_one(header, &transfer).unwrap();
@@ -642,7 +642,7 @@ fn acceptor_host(name: &str, entry_count: u64) -> AcceptorHost {
     let journal = Counted::default();
     *journal.1.lock().unwrap() = entry_count;
     let mut ready = prepared(ACCEPTOR, node, journal.clone());
-    ready.services.admission = Some(admission);
+    ready.services.membership.admission = Some(admission);
     // The clock does not advance in these tests.
     let peers = Peers::of(ready);
     let hello = peers.frames();

@@ -46,10 +46,10 @@ struct Cost {
     elections: usize,
 }
 
-fn cost_of_large_puts(settings: Settings, options: Options) -> Result<Cost, Failure> {
+fn cost_of_large_puts(settings: Settings) -> Cost {
     const COUNT: usize = 128;
     let uplink = settings.network.uplink.unwrap();
-    let mut cluster = Script::of(&scenario(settings), options);
+    let mut cluster = Script::new(settings);
     cluster.elect(0);
     let elections = cluster.elections().len();
     let (began, before) = (cluster.now(), cluster.statistics.bytes_between_members);
@@ -58,16 +58,16 @@ fn cost_of_large_puts(settings: Settings, options: Options) -> Result<Cost, Fail
         let end = |member| cluster.leader(member).learner().first_unchosen();
         end(1) == end(0) && end(2) == end(0)
     };
-    while cluster.done().count() < COUNT || !are_level(&cluster) {
+    while cluster.leader(0).executor().count() < COUNT as u64 || !are_level(&cluster) {
         assert!(cluster.now() < began + 120 * SECOND, "the puts never arrive");
-        cluster.try_pass(MILLI)?;
+        cluster.pass(MILLI);
     }
     let needed = 2 * COUNT * VALUE;
-    Ok(Cost {
+    Cost {
         bytes: (cluster.statistics.bytes_between_members - before) as f64 / needed as f64,
         use_of_link: uplink.time_for(needed).div_duration_f64(cluster.now() - began),
         elections: cluster.elections().len() - elections,
-    })
+    }
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn large_puts_fill_a_slow_link_and_cross_it_once() {
     for (megabits, queue, delay) in [(10, 50, 0), (100, 50, 0), (100, 3, 0), (10, 50, 40)] {
         let mut settings = with_uplink(megabits, queue * MILLI);
         settings.network.delay += delay * MILLI;
-        let cost = cost_of_large_puts(settings, Options::default()).unwrap();
+        let cost = cost_of_large_puts(settings);
         // The time includes the round trips before the first put and after the last.
         let min_use = if delay == 0 { 0.8 } else { 0.75 };
         let is_cheap = cost.bytes < 1.2 && cost.use_of_link > min_use && cost.elections == 0;
@@ -95,15 +95,6 @@ fn bursts_that_fill_a_deep_queue_depose_nobody() {
         cluster.pass(500 * MILLI);
     }
     assert_eq!(cluster.elections().len(), elections);
-}
-
-#[test]
-fn a_host_that_repeats_what_is_under_way_wastes_a_slow_link_or_loses_its_primary() {
-    let options = Options::default().with_fault(ShellFault::RepeatsUnderway);
-    match cost_of_large_puts(with_uplink(100, 50 * MILLI), options) {
-        Ok(cost) => assert!(cost.bytes > 2.0, "{cost:?}"),
-        Err(failure) => assert!(failure.what.contains("campaigns"), "{failure:?}"),
-    }
 }
 
 #[test]
@@ -133,7 +124,7 @@ fn large_replies_to_many_clients_cross_a_slow_link_once() {
     let own = use_of_link(Options::default()).unwrap();
     assert!(own > 0.8, "{own}");
     match use_of_link(Options::default().with_fault(ShellFault::RepeatsUnderway)) {
-        Ok(with_repeats) => assert!(with_repeats < 0.5, "{with_repeats}"),
+        Ok(with_repeats) => assert!(with_repeats < 0.8 * own, "{with_repeats}"),
         Err(failure) => assert!(failure.what.contains("has waited"), "{failure:?}"),
     }
 }

@@ -210,3 +210,91 @@ fn no_command_expires_in_a_backlog_that_can_be_sent_in_time() {
     let waited = cluster.done().filter(|(asked, done)| *done - *asked > SECOND / 2).count();
     assert!(waited > 50, "only {waited} have waited for a quarter of their timeout");
 }
+
+/// Returns three members whose state machines do eight commands a second.
+fn with_slow_machines() -> Script {
+    let mut settings = members(3);
+    settings.machines.iter_mut().for_each(|machine| machine.apply = 125 * MILLI);
+    let mut cluster = Script::new(settings);
+    cluster.elect(0);
+    cluster.put();
+    cluster
+}
+
+/// Returns a client that asks at this mean interval, and gives each request a second.
+fn impatient(interval: Duration) -> Pace {
+    Pace {
+        at_once: usize::MAX,
+        pause: 2 * interval,
+        timeout: SECOND,
+        named: u32::MAX,
+        ..Pace::PROBE
+    }
+}
+
+fn is_write(exchange: &Exchange) -> bool {
+    exchange.id.is_some_and(|id| !id.is_read())
+}
+
+#[test]
+fn four_tasks_that_share_a_socket_all_get_on_beside_clients_that_overload_a_slow_machine() {
+    let mut cluster = with_slow_machines();
+    for _ in 0..7 {
+        cluster.add_client(Pace { pause: MILLI, named: u32::MAX, ..Pace::PROBE });
+    }
+    let shared =
+        cluster.add_client(Pace { at_once: 4, pause: MILLI, named: u32::MAX, ..Pace::PROBE });
+    cluster.pass(20 * SECOND);
+    let exchanges = &cluster.world.clients.own[shared].exchanges;
+    let longest = exchanges.iter().map(|it| Duration::from_nanos(it.answered - it.asked)).max();
+    let writes = exchanges.iter().filter(|it| is_write(it)).count();
+    // Its share is an eighth of 160 commands.
+    assert!(writes >= 16 && longest < Some(5 * SECOND), "{writes} writes, up to {longest:?}");
+}
+
+#[test]
+fn an_overloaded_slow_machine_works_only_for_clients_that_still_wait() {
+    let mut cluster = with_slow_machines();
+    let clients: Vec<usize> = (0..10).map(|_| cluster.add_client(impatient(80 * MILLI))).collect();
+    cluster.pass(3 * SECOND);
+    let steady = cluster.now();
+    cluster.pass(7 * SECOND);
+    let applied: Vec<_> = cluster.world.checkers.ledger.applied().map(|it| it.id).collect();
+    let exchanges = clients.iter().flat_map(|client| &cluster.world.clients.own[*client].exchanges);
+    let (done, late): (Vec<_>, Vec<_>) = exchanges
+        .filter(|it| Duration::from_nanos(it.asked) > steady)
+        .filter(|it| it.id.is_some_and(|id| applied.contains(&id)))
+        .partition(|it| matches!(it.told, Told::Done(_)));
+    assert!(done.len() >= 25 && late.len() <= done.len() / 4, "{} and {}", done.len(), late.len());
+}
+
+#[test]
+fn heartbeats_ticks_and_polls_do_not_grow_with_the_load_on_a_slow_machine() {
+    let bytes_at = |interval: Duration| {
+        let mut cluster = with_slow_machines();
+        (0..4).for_each(|_| _ = cluster.add_client(impatient(interval)));
+        cluster.pass(2 * SECOND);
+        let before = cluster.statistics.bytes_between_members;
+        cluster.pass(4 * SECOND);
+        cluster.statistics.bytes_between_members - before
+    };
+    let [full, overloaded] = [300 * MILLI, 30 * MILLI].map(bytes_at);
+    assert!(overloaded < full * 5 / 4, "{overloaded} and {full}");
+}
+
+#[test]
+fn a_read_is_not_refused_for_seconds_because_earlier_ones_of_its_socket_wait() {
+    let mut settings = Settings { buggify: Buggify::of([Site::NarrowWindow]), ..members(3) };
+    settings.network.delay = 20 * MILLI;
+    let mut cluster = Script::new(settings);
+    cluster.elect(0);
+    cluster.put();
+    for at_once in [1, 1, 1, 16] {
+        cluster.add_client(Pace { at_once, pause: MILLI, named: u32::MAX, ..Pace::PROBE });
+    }
+    cluster.pass(10 * SECOND);
+    cluster.finish();
+    let reads = cluster.world.clients.exchanges().filter(|it| !is_write(it));
+    let longest = reads.map(|it| Duration::from_nanos(it.answered - it.asked)).max();
+    assert!(longest < Some(3 * SECOND), "{longest:?}");
+}

@@ -21,11 +21,14 @@ use crate::host::actor::HostedActor;
 use crate::host::prepared::Prepared;
 use crate::host::stop::Stop;
 use crate::membership::party::Party;
+use crate::model::simulation::cluster::endpoint::whole_messages;
 use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::net::pump::Turn;
+use crate::net::quic::Class;
 use crate::net::udp::Transport;
 use crate::storage::journal::{Journal, MemoryJournal};
 use crate::wire::datagram::Datagram;
+use crate::wire::log::LogMessage;
 use crate::wire::me::Me;
 use crate::wire::{BUNDLE, Frame, Framed, Header, Kind, open};
 
@@ -51,7 +54,7 @@ impl Transport for Wire {
         }
     }
 
-    fn send(&self, to: Id, frame: &[u8]) -> io::Result<()> {
+    fn send_as(&self, to: Id, frame: &[u8], _: Class) -> io::Result<()> {
         let opened = open(frame).unwrap();
         // A refusal goes to the address that has called, which has the id of a client.
         let is_refusal = opened.kind == Kind::Handshake && Party::of(to) == Party::Client;
@@ -90,6 +93,20 @@ pub(super) fn agreement(message: &Message) -> Option<Message> {
         Message::Confirm { ballot, poll } => Some(Message::Confirmed { ballot, poll }),
         _ => None,
     }
+}
+
+/// Returns what the host of such an acceptor, in the primary's member, answers to a frame.
+pub(super) fn agreements(frame: &[u8]) -> Vec<LogMessage> {
+    let whole = whole_messages(frame);
+    let mut answers = Vec::from_iter(whole.iter().filter_map(agreement).map(LogMessage::Whole));
+    for message in messages_of(frame) {
+        match message {
+            LogMessage::Accept(_, reference) => answers.push(LogMessage::Accepted(reference)),
+            LogMessage::Probe(probe) => answers.push(LogMessage::Answer(probe, None)),
+            _ => {}
+        }
+    }
+    answers
 }
 
 pub(super) struct Peers<A = Node, J = MemoryJournal> {
@@ -146,12 +163,17 @@ impl<A: HostedActor, J: Journal> Peers<A, J> {
 
     /// Takes the frames, and returns for each its addressee and its messages of the protocol.
     pub(super) fn sent(&self) -> Vec<(Party, Vec<Message>)> {
-        self.frames().into_iter().map(|(to, frame)| (to, messages_of(&frame))).collect()
+        self.frames().into_iter().map(|(to, frame)| (to, whole_messages(&frame))).collect()
     }
 
     /// Takes the frames, and returns their messages of this type.
     pub(super) fn said<M: Framed>(&self) -> Vec<M> {
         self.frames().iter().flat_map(|(_, frame)| messages_of(frame)).collect()
+    }
+
+    /// Takes the frames, and returns the messages of the protocol that they carry whole.
+    pub(super) fn messages(&self) -> Vec<Message> {
+        self.sent().into_iter().flat_map(|(_, messages)| messages).collect()
     }
 
     pub(super) fn leader(&self) -> &leader::State {

@@ -12,7 +12,7 @@ use crate::fixtures::common::first_request;
 use crate::fixtures::machines::{Alarm, Diary};
 use crate::membership::party::Party;
 use crate::status::{Report, StatusRequest};
-use crate::wire::reference::Reference;
+use crate::wire::log::{LogMessage, Reference};
 
 const BALLOT: Ballot = Ballot { round: 1, leader: LeaderId(0) };
 
@@ -32,14 +32,16 @@ fn request(primary: &mut Peers, clients: Range<u128>) {
 /// Returns the number of instances that are chosen after these votes.
 fn vote(primary: &mut Peers, from: Party, ballot: Ballot, instances: Range<u64>) -> u64 {
     let instances = Instance(instances.start)..Instance(instances.end);
-    primary.hear(from, Reference { epoch: 0, ballot, instances });
+    primary.hear(from, LogMessage::Accepted(Reference { epoch: 0, ballot, instances }));
     primary.leader().learner().first_unchosen().0
 }
 
 /// Returns the lengths of the blocks that were proposed since the last call.
 fn proposed(primary: &Peers) -> Vec<usize> {
     let length = |message| match message {
-        Message::Accept(batch) => Some(batch.decrees.len()),
+        LogMessage::Accept(_, Reference { instances, .. }) => {
+            Some((instances.end.0 - instances.start.0) as usize)
+        }
         _ => None,
     };
     primary.said().into_iter().filter_map(length).collect()
@@ -141,7 +143,12 @@ fn the_window_has_a_limit_in_bytes() {
         primary.hear(LEADER, first_request(client, &[0; limits::MAX_COMMAND]));
     }
     primary.wait(Duration::from_millis(1));
-    assert_eq!(proposed(&primary).len(), limits::WINDOW_BYTES / limits::MAX_COMMAND);
+    let open = |primary: &Peers| {
+        let batches = primary.leader().proposed(BALLOT, spans::ALL);
+        batches[0].first.0..batches[batches.len() - 1].end().0
+    };
+    let window = (limits::WINDOW_BYTES / limits::MAX_COMMAND) as u64;
+    assert_eq!(open(&primary), 0..window);
     vote(&mut primary, ACCEPTOR, BALLOT, 0..3);
-    assert_eq!(proposed(&primary).len(), 3);
+    assert_eq!(open(&primary), 3..window + 3);
 }

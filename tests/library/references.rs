@@ -1,17 +1,16 @@
-//! Leaders and acceptors with a member's settings, behind the real [`References`] and the real
-//! [`hold_back`](Common::hold_back).
+//! Leaders and acceptors with a member's settings, behind the real cursors, references and trim points of their hosts.
 //!
 //! The two roles of a member share memory. Here each has a copy, and sends it to the other after each change. That
 //! allows all that two threads can do, and more: a copy may be late, lost, or come again.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use stateright::actor::{Actor, Command, Id, Out, model_timeout};
+use stateright::actor::{Actor, Command, Id, Out};
 use synod_checker::engine::observe::{Judged, Observer, Scope};
 use synod_checker::engine::universe::{DiskModel, Universe};
-use synod_paxos::{Instance, Message, Node, Paxos, Quorums, Saving, State, Storage, Timer};
+use synod_paxos::spans::{places, span};
+use synod_paxos::{Batch, Instance, Message, Node, Paxos, Quorums, Saving, State, Storage, Timer};
 use synod_systems::facts::{Fact, Facts};
 use synod_systems::journal::append;
 use synod_systems::properties::{Kind, PROPERTIES};
@@ -19,14 +18,26 @@ use synod_systems::property_observer::PropertyObserver;
 use synod_systems::system::{Bounds, Crashes, LeaderBounds};
 use synod_systems::systems::{BASE, follower, founder};
 
-use crate::env::buggify::Buggify;
-use crate::fixtures::common::identity_of;
+use super::hosted::{Carried, Effects, Host, Hosted, Members};
 use crate::fixtures::exhausted::{Exhausted, exhaust};
-use crate::host::replication::references::{References, Route};
-use crate::host::replication::shared::{Common, Shared};
-use crate::membership::party::Party;
-use crate::wire::me::Me;
-use crate::wire::reference::Reference;
+use crate::host::peers::cursor::Window;
+use crate::host::peers::receiver::Receiver;
+use crate::host::peers::sender::Settings;
+use crate::host::peers::shared::{Common, Shared};
+use crate::wire::log::{LogMessage, Reference};
+
+/// No window fills. [`cursors`](super::cursors) checks those, and the probes.
+const WINDOW: Window = Window { bytes: 1 << 20, probes: 1 };
+
+const SETTINGS: Settings = Settings {
+    live: WINDOW,
+    bulk: WINDOW,
+    acceptor_lag: 0,
+    follower_lag: 0,
+    joined_bytes: 0,
+    ranges: 2,
+    patience: 0,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mutant {
@@ -36,181 +47,168 @@ enum Mutant {
 }
 
 #[derive(Clone, Debug)]
-struct Hosted {
-    node: Node,
-    me: Me,
-    /// The party of each actor.
-    parties: Arc<[Party]>,
-    /// The other role of the same member.
-    sibling: Option<Id>,
+struct Role {
+    hosted: Hosted,
     mutant: Option<Mutant>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Packet {
-    Whole(Message),
-    /// With the message that it stands for, which only the properties see.
-    Reference(Reference, Message),
+    /// With the message that it stands for, if any. Only the properties see that.
+    Carried(Carried, Option<Message>),
     Shared(Common),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Host {
-    actor: State,
-    references: References,
+struct RoleState {
+    host: Host,
     common: Common,
     /// True once the host has made a message that was never sent.
     has_forged: bool,
 }
 
-/// A host announces waiting blocks by size and by time. Here it does so whenever this timer fires.
-const ANNOUNCE: Timer = Timer::Idle;
-
-impl Hosted {
-    fn id_of(&self, party: Id) -> Id {
-        self.parties.iter().position(|it| it.id() == Some(party)).unwrap().into()
-    }
-
-    /// Lets the actor take a step, and routes its messages.
-    fn step(
-        &self,
-        state: &mut Cow<Host>,
-        out: &mut Out<Self>,
-        act: impl FnOnce(&mut Host, &Shared, &mut Out<Node>),
-    ) {
-        let (host, mut effects) = (state.to_mut(), Out::new());
-        let shared = Shared::new(host.common.clone());
-        act(host, &shared, &mut effects);
-        for effect in effects {
+impl Role {
+    /// Sends what a turn has left, and tells the other role of the same member what has changed.
+    fn emit(&self, state: &mut RoleState, effects: Effects, shared: &Shared, out: &mut Out<Self>) {
+        let common = shared.lock();
+        for effect in effects.others {
             match effect {
-                Command::Send(to, message) => {
-                    let party = self.parties[usize::from(to)].id().unwrap();
-                    match host.references.route(party, &message, &shared) {
-                        Route::Whole => out.send(to, Packet::Whole(message)),
-                        Route::Reference(it) => out.send(to, Packet::Reference(it, message)),
-                        Route::Later => out.set_timer(ANNOUNCE, model_timeout()),
-                    }
-                }
                 Command::Save(storage) => out.save(storage),
                 Command::SetTimer(timer, range) => out.set_timer(timer, range),
                 Command::CancelTimer(timer) => out.cancel_timer(timer),
-                Command::ChooseRandom(..) => unreachable!(),
+                Command::Send(..) | Command::ChooseRandom(..) => unreachable!(),
             }
         }
-        let mut common = shared.lock();
-        host.actor
-            .as_leader()
-            .into_iter()
-            .for_each(|it| common.on_kept(it.snapshots().kept_until()));
-        if let Some(sibling) = self.sibling.filter(|_| *common != host.common) {
+        for (to, carried) in effects.sent {
+            if !matches!(carried, Carried::Log(LogMessage::Probe(_))) {
+                let meant = meaning(&carried, &state.host.actor, &common);
+                out.send(to, Packet::Carried(carried, meant));
+            }
+        }
+        if let Some(sibling) = self.hosted.sibling().filter(|_| *common != state.common) {
             out.send(sibling, Packet::Shared(common.clone()));
         }
-        host.common = common.clone();
-    }
-
-    fn deliver(&self, host: &mut Host, id: Id, src: Id, message: Message, out: &mut Out<Node>) {
-        let mut actor = Cow::Borrowed(&host.actor);
-        self.node.on_msg(id, &mut actor, src, message, out);
-        host.actor = actor.into_owned();
+        state.common = common.clone();
     }
 }
 
-/// A message with a run means the same as one message for each decree.
+/// Returns the message that its sender means: with the chosen decrees of its log, or with those that its member has.
+fn meaning(carried: &Carried, sender: &State, common: &Common) -> Option<Message> {
+    let batch = |reference: &Reference| {
+        let votes = common.proposals.get(reference).flat_map(|it| it.votes().collect::<Vec<_>>());
+        let decrees = votes.map(|vote| vote.decree).collect();
+        Batch { ballot: reference.ballot, first: reference.instances.start, decrees }
+    };
+    match carried {
+        Carried::Plain(message) | Carried::Log(LogMessage::Whole(message)) => Some(message.clone()),
+        Carried::Log(LogMessage::Accept(ballot, reference)) => {
+            Some(Message::Accept(Batch { ballot: *ballot, ..batch(reference) }))
+        }
+        Carried::Log(LogMessage::Accepted(reference)) => Some(Message::Accepted(batch(reference))),
+        Carried::Log(LogMessage::Chosen(Reference { instances, .. })) => {
+            let (first, until) = (instances.start, instances.end);
+            let decrees = sender.as_leader()?.learner().page(first, until, usize::MAX);
+            Some(Message::Chosen { first, decrees, until })
+        }
+        Carried::Log(_) => None,
+    }
+}
+
+/// A message with several decrees means the same as one message for each.
 fn is_part_of(part: &Message, whole: &Message) -> bool {
     match (part, whole) {
-        (Message::Accepted(part), Message::Accepted(whole)) => {
+        (Message::Accept(part), Message::Accept(whole))
+        | (Message::Accepted(part), Message::Accepted(whole)) => {
             whole.part(part.instances()).as_ref() == Some(part)
         }
+        (
+            Message::Chosen { first, decrees, .. },
+            Message::Chosen { first: start, decrees: all, .. },
+        ) => start <= first && all.slice(places(*start, &span(*first, decrees))) == *decrees,
         _ => part == whole,
     }
 }
 
-impl Actor for Hosted {
+impl Actor for Role {
     type Msg = Packet;
     type Timer = Timer;
-    type State = Host;
+    type State = RoleState;
     type Storage = Storage;
     type Random = ();
 
-    fn on_start(&self, id: Id, storage: &Option<Storage>, out: &mut Out<Self>) -> Host {
-        let mut effects = Out::new();
-        let mut host = Cow::Owned(Host {
-            actor: self.node.on_start(id, storage, &mut effects),
-            references: References::new(&self.me, Buggify::NONE),
-            common: Common { kept: self.sibling.and(Some(Instance(0))), ..Common::default() },
-            has_forged: false,
-        });
-        self.step(&mut host, out, |_, _, all| all.append(&mut effects));
-        host.into_owned()
+    fn on_start(&self, _: Id, storage: &Option<Storage>, out: &mut Out<Self>) -> RoleState {
+        let common = self.hosted.common();
+        let shared = Shared::new(common.clone());
+        let (host, effects) = self.hosted.start(storage.clone(), &shared);
+        let mut state = RoleState { host, common, has_forged: false };
+        self.emit(&mut state, effects, &shared, out);
+        state
     }
 
-    fn on_msg(&self, id: Id, state: &mut Cow<Host>, src: Id, packet: Packet, out: &mut Out<Self>) {
-        match packet {
-            Packet::Shared(common) => state.to_mut().common = common,
-            Packet::Whole(mut message) => self.step(state, out, |host, shared, out| {
-                if let State::Acceptor(acceptor) = &host.actor
-                    && self.mutant != Some(Mutant::NoHoldBack)
-                {
-                    shared.lock().hold_back(&mut message, acceptor);
-                }
-                if let Message::Accept(run) = &message {
-                    shared.lock().proposals.add(0, run);
-                }
-                self.deliver(host, id, src, message, out);
-            }),
-            Packet::Reference(mut reference, sent) => self.step(state, out, |host, shared, out| {
-                if self.mutant == Some(Mutant::Widened) {
-                    reference.instances.start = Instance(0);
-                }
-                let (from, leader) = (self.parties[usize::from(src)], host.actor.as_leader());
-                for message in host.references.restore(from, reference, leader, shared).unwrap() {
-                    host.has_forged |= !is_part_of(&message, &sent);
-                    self.deliver(host, id, src, message, out);
-                }
-            }),
+    fn on_msg(
+        &self,
+        _: Id,
+        state: &mut Cow<RoleState>,
+        src: Id,
+        packet: Packet,
+        out: &mut Out<Self>,
+    ) {
+        let state = state.to_mut();
+        let (mut carried, meant) = match packet {
+            Packet::Shared(common) => return state.common = common,
+            Packet::Carried(carried, meant) => (carried, meant),
+        };
+        if self.mutant == Some(Mutant::Widened)
+            && let Carried::Log(LogMessage::Accepted(reference) | LogMessage::Chosen(reference)) =
+                &mut carried
+        {
+            reference.instances.start = Instance(0);
         }
+        let shared = Shared::new(state.common.clone());
+        let observe = |message: &mut Message, actor: &State| {
+            state.has_forged |= !meant.as_ref().is_some_and(|meant| is_part_of(message, meant));
+            if self.mutant != Some(Mutant::NoHoldBack) {
+                Receiver::hold_back(message, actor, &shared);
+            }
+        };
+        let effects = self.hosted.hear(&mut state.host, (src, carried), &shared, observe);
+        self.emit(state, effects, &shared, out);
     }
 
-    fn on_timeout(&self, id: Id, state: &mut Cow<Host>, timer: &Timer, out: &mut Out<Self>) {
-        if *timer != ANNOUNCE {
-            return self.step(state, out, |host, _, out| {
-                let mut actor = Cow::Borrowed(&host.actor);
-                self.node.on_timeout(id, &mut actor, timer, out);
-                host.actor = actor.into_owned();
-            });
-        }
-        for (to, message, reference) in state.to_mut().references.due(|_| true, |_, _| false) {
-            let packet = match reference {
-                Some(reference) => Packet::Reference(reference, message),
-                None => Packet::Whole(message),
-            };
-            out.send(self.id_of(to), packet);
-        }
+    fn on_timeout(&self, _: Id, state: &mut Cow<RoleState>, timer: &Timer, out: &mut Out<Self>) {
+        let state = state.to_mut();
+        let shared = Shared::new(state.common.clone());
+        let effects = self.hosted.time_out(&mut state.host, *timer, &shared);
+        self.emit(state, effects, &shared, out);
     }
 }
 
 /// A property of the protocol, judged behind the hosts.
 struct Behind(PropertyObserver);
 
-impl Observer<Hosted> for Behind {
+impl Observer<Role> for Behind {
     type Fact = Fact;
 
     fn core(
         &self,
         actor: usize,
-        host: Option<&Host>,
+        state: Option<&RoleState>,
         storage: Option<&Storage>,
         timers: &[Timer],
     ) -> Vec<Fact> {
-        Observer::<Node>::core(&self.0, actor, host.map(|host| &host.actor), storage, timers)
+        Observer::<Node>::core(
+            &self.0,
+            actor,
+            state.map(|state| &state.host.actor),
+            storage,
+            timers,
+        )
     }
 
     fn message(&self, from: usize, to: usize, packet: &Packet) -> Vec<Fact> {
         match packet {
-            Packet::Whole(it) | Packet::Reference(_, it) => {
-                Observer::<Node>::message(&self.0, from, to, it)
-            }
-            Packet::Shared(_) => Vec::new(),
+            Packet::Carried(_, Some(meant)) => Observer::<Node>::message(&self.0, from, to, meant),
+            _ => Vec::new(),
         }
     }
 
@@ -233,30 +231,34 @@ enum Sign {
 }
 
 /// Finds the states whose signs satisfy a predicate.
-struct Signs(Vec<Hosted>, fn(&BTreeSet<Sign>) -> bool);
+struct Signs(Vec<Role>, fn(&BTreeSet<Sign>) -> bool);
 
-impl Observer<Hosted> for Signs {
+impl Observer<Role> for Signs {
     type Fact = Sign;
 
     fn core(
         &self,
         actor: usize,
-        host: Option<&Host>,
+        state: Option<&RoleState>,
         _: Option<&Storage>,
         _: &[Timer],
     ) -> Vec<Sign> {
-        let own = host.and_then(|host| match &host.actor {
+        let own = state.and_then(|state| match &state.host.actor {
             State::Leader(leader) => {
                 Some(Sign::Kept(actor.into(), leader.snapshots().kept_until()))
             }
-            State::Acceptor(it) => Some(Sign::Trimmed(self.0[actor].sibling?, it.trimmed())),
+            State::Acceptor(it) => {
+                Some(Sign::Trimmed(self.0[actor].hosted.sibling()?, it.trimmed()))
+            }
             State::Client(_) => None,
         });
-        own.into_iter().chain(host.filter(|host| host.has_forged).map(|_| Sign::Forged)).collect()
+        own.into_iter()
+            .chain(state.filter(|state| state.has_forged).map(|_| Sign::Forged))
+            .collect()
     }
 
     fn message(&self, _: usize, _: usize, packet: &Packet) -> Vec<Sign> {
-        let is_it = matches!(packet, Packet::Reference(_, Message::Chosen { .. }));
+        let is_it = matches!(packet, Packet::Carried(Carried::Log(LogMessage::Chosen(_)), _));
         Vec::from_iter(is_it.then_some(Sign::ChosenByReference))
     }
 
@@ -285,29 +287,18 @@ fn has_trimmed(signs: &BTreeSet<Sign>) -> bool {
 
 struct System {
     bounds: Bounds,
-    /// Each member's name, and whether it has a leader and an acceptor.
-    members: &'static [(&'static str, bool, bool)],
+    members: Members,
 }
 
 impl System {
     fn exhaust<T: Send>(
         &self,
         mutant: Option<Mutant>,
-        judge: impl FnOnce(&mut Exhausted<'_, Hosted>, Vec<Hosted>) -> T + Send,
+        judge: impl FnOnce(&mut Exhausted<'_, Role>, Vec<Role>) -> T + Send,
     ) -> T {
-        let (cluster, (nodes, _)) = (
-            Arc::new(identity_of(self.members)),
-            self.bounds.nodes(&Paxos, Saving::Changes).unwrap(),
-        );
-        let roles: Vec<_> = cluster.roles().map(|(party, _, member)| (party, member)).collect();
-        let parties: Arc<[Party]> = roles.iter().map(|(party, _)| *party).collect();
-        let hosted = nodes.into_iter().zip(&roles).map(|(node, (party, member))| {
-            let sibling = roles.iter().position(|other| other.1 == *member && other.0 != *party);
-            let (me, parties) = (Me::new(*party, Arc::clone(&cluster)), Arc::clone(&parties));
-            Hosted { node, me, parties, sibling: sibling.map(Id::from), mutant }
-        });
-        let (hosted, faults): (Vec<_>, _) =
-            (hosted.collect(), self.bounds.faults(DiskModel::Sound));
+        let hosted = Hosted::all(&self.bounds, self.members, SETTINGS).into_iter();
+        let hosted: Vec<Role> = hosted.map(|hosted| Role { hosted, mutant }).collect();
+        let faults = self.bounds.faults(DiskModel::Sound);
         let universe = Universe::with_journals(hosted.clone(), faults, Some(append)).unwrap();
         exhaust(universe, |all| judge(all, hosted))
     }
@@ -343,7 +334,7 @@ fn references_stand_for_what_was_sent_among_rivals() {
     const LEADERS: &[LeaderBounds] =
         &[founder(&[1, 3], 1), founder(&[1, 2], 1), follower(&[], &[])];
     let system = System { bounds: Bounds { leaders: LEADERS, ..BASE }, members: &BOTH };
-    assert_eq!(system.check(|signs| signs.contains(&Sign::ChosenByReference)), "5087172");
+    assert_eq!(system.check(|signs| signs.contains(&Sign::ChosenByReference)), "326363668");
 }
 
 #[test]
@@ -353,7 +344,7 @@ fn references_stand_for_parts_of_blocks() {
     let bounds =
         Bounds { leaders: LEADERS, acceptors: 2, quorums, instances: 3, window: 2, ..BASE };
     let system = System { bounds, members: &BOTH[..2] };
-    assert_eq!(system.check(|signs| signs.contains(&Sign::ChosenByReference)), "254656");
+    assert_eq!(system.check(|signs| signs.contains(&Sign::ChosenByReference)), "7445488");
     assert!(system.finds(Mutant::Widened, is_forged));
 }
 
@@ -364,7 +355,7 @@ fn references_stand_for_votes_of_earlier_ballots() {
     let crashes = Crashes { who: &["L1"], total: 1 };
     let bounds = Bounds { leaders: LEADERS, acceptors: 2, rounds: 2, crashes, ..BASE };
     let system = System { bounds, members: &BOTH[..2] };
-    assert_eq!(system.check(|signs| signs.contains(&Sign::ChosenByReference)), "1024678");
+    assert_eq!(system.check(|signs| signs.contains(&Sign::ChosenByReference)), "22293744");
 }
 
 /// The two other leaders are enough to trim.
@@ -378,16 +369,17 @@ fn an_acceptor_waits_for_the_snapshot_of_its_own_member() {
     let bounds = Bounds { leaders: LEADERS, acceptors: 1, snapshot: 1, ..BASE };
     let system =
         System { bounds, members: &[("n1", true, false), ("n2", true, false), ("n3", true, true)] };
-    assert_eq!(system.check(has_trimmed), "97728");
+    assert_eq!(system.check(has_trimmed), "6852816");
     assert!(system.finds(Mutant::NoHoldBack, has_hole));
 }
 
 #[test]
+#[ignore = "slow: .ci/deep runs it"]
 fn an_acceptor_waits_for_the_others_if_its_own_member_is_ahead() {
     const LEADERS: &[LeaderBounds] =
         &[snapshotter(founder(&[1], 2)), snapshotter(follower(&[], &[]))];
     let bounds =
         Bounds { leaders: LEADERS, acceptors: 1, instances: 2, window: 1, snapshot: 1, ..BASE };
     let system = System { bounds, members: &[("n1", true, true), ("n2", true, false)] };
-    assert_eq!(system.check(has_trimmed), "2819444");
+    assert_eq!(system.check(has_trimmed), "9899077684");
 }

@@ -11,13 +11,14 @@ use synod_paxos::{
     RestoreError, StateMachine, StoreFull, Timing,
 };
 
-use super::peers::{ACCEPTOR, Peers, agreement, datagrams, messages_of};
+use super::peers::{ACCEPTOR, Peers, agreements, datagrams, messages_of};
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::net::pump::Turn;
 use crate::status::StatusRequest;
 use crate::wire::datagram::Datagram;
 use crate::wire::keys::Quota;
+use crate::wire::log::LogMessage;
 use crate::wire::receipt::Receipt;
 use crate::wire::{Header, Kind, open};
 
@@ -34,7 +35,7 @@ fn put(key: &str, length: usize) -> Vec<u8> {
 struct Primary {
     peers: Peers,
     /// The answers of the acceptor that are on their way.
-    answers: Vec<Message>,
+    answers: Vec<LogMessage>,
     /// The number of status reports so far.
     reports: usize,
     receipts: Vec<Receipt>,
@@ -60,14 +61,13 @@ impl Primary {
         self.peers.wire.clock.pass(Duration::from_millis(1));
         self.peers.turn(batch);
         let mut told = Vec::new();
-        for (_, frame) in self.peers.frames() {
+        for (to, frame) in self.peers.frames() {
             self.reports += usize::from(open(&frame).unwrap().kind == Kind::Report);
             self.receipts.extend(messages_of::<Receipt>(&frame));
-            for message in messages_of(&frame) {
-                match agreement(&message) {
-                    Some(answer) => self.answers.push(answer),
-                    None => told.push(message),
-                }
+            if to == ACCEPTOR {
+                self.answers.extend(agreements(&frame));
+            } else {
+                told.extend(messages_of::<Message>(&frame));
             }
         }
         told

@@ -1,7 +1,6 @@
 //! Tests of snapshots on disk, and of their transfer between leaders.
 
 use std::assert_matches;
-use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,7 +32,7 @@ use crate::model::simulation::cluster::environment::{Disks, Seeded, VirtualClock
 use crate::storage::disk_machine::{DiskError, DiskMachine};
 use crate::storage::history_hash::Chain;
 use crate::storage::snapshots::{
-    Fetch, History, LastStateError, MOST_HISTORIES, PIECE, SnapshotDir, SnapshotError, Snapshotter,
+    Fetch, History, LastStateError, MOST_HISTORIES, SnapshotDir, SnapshotError, Snapshotter,
     Stored, Task, Transfer,
 };
 
@@ -91,15 +90,25 @@ fn a_leader() -> Id {
     Party::Leader(LeaderId(2)).id().unwrap()
 }
 
-/// Returns all that a leader sends in answer to a message about a transfer.
+const CHUNK: u64 = 16 << 10;
+
+/// Plays the host of a leader, which sends one chunk for each request.
 pub(super) fn answers(giver: &mut Snapshotter, from: Id, question: Transfer) -> Vec<Transfer> {
-    let Transfer::Ask { until, at, pieces } = question else {
+    let (Transfer::Ask { until, at } | Transfer::Position { until, at, .. }) = question else {
         giver.hear(from, question, Instance(3)).unwrap();
         return Vec::new();
     };
-    let gone = giver.on_ask(from, until, (at, pieces), |_| false).unwrap();
-    let pieces = std::iter::from_fn(|| giver.next_piece()).map(|(_, piece)| piece);
-    gone.into_iter().chain(pieces).collect()
+    let is_client = Party::of(from) == Party::Client;
+    let file = if is_client { giver.for_client(until) } else { giver.for_leader(until) };
+    let Some(file) = file else { return Vec::new() };
+    file.keep();
+    let Ok((bytes, length)) = file.read(at, 8 * CHUNK as usize) else {
+        return vec![Transfer::Gone(until)];
+    };
+    if is_client && at + bytes.len() as u64 == length {
+        giver.on_backup_sent(until);
+    }
+    vec![Transfer::Chunk { until, at, bytes }]
 }
 
 fn put(shelf: &SnapshotDir, stored: &Stored) {
@@ -131,9 +140,9 @@ fn a_snapshot_is_read_from_a_real_disk() {
     }
     assert_eq!(shelf.last().unwrap().unwrap().snapshot, stored.snapshot);
     let Some(Transfer::Offer { until, bytes }) = snapshotter.offer(Instance(40)) else { panic!() };
-    let ask = Transfer::Ask { until, at: bytes - 7, pieces: 9 };
+    let ask = Transfer::Ask { until, at: bytes - 7 };
     let last = answers(&mut snapshotter, a_leader(), ask);
-    assert_matches!(&last[..], [Transfer::Piece { bytes, .. }] if bytes.len() == 7);
+    assert_matches!(&last[..], [Transfer::Chunk { bytes, .. }] if bytes.len() == 7);
 }
 
 #[test]
@@ -183,13 +192,24 @@ fn a_snapshot_that_cannot_be_written_is_tried_again() {
     assert_eq!(shelf.last().unwrap().unwrap().snapshot, stored.snapshot);
 }
 
+/// Answers a leader, which then tells at once how far it is.
+fn answer_with_probe(giver: &mut Snapshotter, taker: &mut Snapshotter, question: Transfer) {
+    for answer in answers(giver, a_leader(), question) {
+        let probe = match answer {
+            Transfer::Chunk { until, .. } => Some(Transfer::Probe { until, probe: 0 }),
+            _ => None,
+        };
+        for transfer in [answer].into_iter().chain(probe) {
+            taker.hear(Id::from(0), transfer, Instance(3)).unwrap();
+        }
+    }
+}
+
 /// Lets a leader fetch a snapshot. Between two requests, the function `meanwhile` is called.
 fn fetch(giver: &mut Snapshotter, taker: &mut Snapshotter, mut meanwhile: impl FnMut()) -> Stored {
     for _ in 0..1000 {
         if let Some((_, question)) = taker.next_question(Instance(3)).unwrap() {
-            for answer in answers(giver, a_leader(), question) {
-                taker.hear(Id::from(0), answer, Instance(3)).unwrap();
-            }
+            answer_with_probe(giver, taker, question);
         }
         if let Some((_, fetched)) = taker.take_fetched().unwrap() {
             return fetched;
@@ -224,7 +244,7 @@ fn a_fetch_that_has_ended_does_not_cost_another_one_its_file() {
     let (from, to) = (machine(), machine());
     let mut giver = Snapshotter::new(from.shelf.clone());
     put(&from.shelf, &stored(5, 100));
-    let ask = Transfer::Ask { until: Instance(5), at: 0, pieces: 1 };
+    let ask = Transfer::Ask { until: Instance(5), at: 0 };
     answers(&mut giver, a_leader(), ask);
     from.clock.pass(Duration::from_secs(1));
 
@@ -260,13 +280,13 @@ fn a_leader_that_is_told_that_its_file_is_gone_takes_the_next_offer_at_once() {
 fn a_fetch_that_is_given_up_leaves_no_file() {
     let Machine { clock, disk, shelf, .. } = machine();
     let mut taker = Snapshotter::new(shelf);
-    let offer = |until| Transfer::Offer { until: Instance(until), bytes: 9 * PIECE };
+    let offer = |until| Transfer::Offer { until: Instance(until), bytes: 9 * CHUNK };
     taker.hear(Id::from(0), offer(10), Instance(3)).unwrap();
     for _unanswered in 0..30 {
         taker.next_question(Instance(3)).unwrap();
         clock.pass(Duration::from_secs(1));
     }
-    taker.hear(Id::from(0), offer(20), Instance(3)).unwrap();
+    taker.hear(Id::from(1), offer(20), Instance(3)).unwrap();
     let files: Vec<String> = disk.files().into_keys().collect();
     assert_matches!(&files[..], [file] if file.contains("020."));
     assert!(taker.next_question(Instance(20)).unwrap().is_none(), "it knows everything itself");
@@ -383,9 +403,7 @@ impl Pair {
                 attempts.fetches += usize::from(matches!(question, Transfer::Ask { at: 0, .. }));
                 attempts.questions += 1;
                 self.clock.pass(self.round_trip);
-                for piece in answers(&mut self.giver, a_leader(), question) {
-                    self.taker.hear(Id::from(0), piece, known).unwrap();
-                }
+                answer_with_probe(&mut self.giver, &mut self.taker, question);
             }
             match self.taker.take_fetched() {
                 Ok(None) => self.clock.pass(Duration::from_millis(100)),
@@ -454,7 +472,7 @@ fn a_fetched_file_gives_way_to_a_later_one_only_after_its_second_restore_has_fai
     pair.is_full.store(true, Ordering::Relaxed);
     let takes_later_offer = [1, 2].map(|seconds| {
         assert_eq!(pair.run(seconds).failures, 1);
-        let offer = Transfer::Offer { until: Instance(20), bytes: PIECE };
+        let offer = Transfer::Offer { until: Instance(20), bytes: CHUNK };
         pair.taker.hear(Id::from(0), offer, Instance(3)).unwrap();
         pair.taker.progress().is_some_and(|progress| progress.task == Task::Fetch)
     });
@@ -530,198 +548,45 @@ impl Medium for FailsOnce {
     }
 }
 
+fn chunk(index: u64) -> Transfer {
+    Transfer::Chunk { until: Instance(9), at: index * CHUNK, bytes: vec![0; CHUNK as usize] }
+}
+
+/// Returns the chunk before which a fetch says that it has all.
+fn position(fetch: &mut Fetch, now: Instant) -> u64 {
+    fetch.hear(fetch.from(), &Transfer::Probe { until: Instance(9), probe: 5 }, now).unwrap();
+    let Some(Transfer::Position { probe: 5, at, .. }) = fetch.next_message(now) else { panic!() };
+    at / CHUNK
+}
+
 #[test]
-fn a_piece_that_cannot_be_written_is_requested_again() {
+fn a_fetch_lacks_a_chunk_that_cannot_be_written_and_keeps_those_beyond_a_gap() {
     let now = Instant::now();
-    let file = Box::new(FailsOnce(false));
-    let mut fetch = Fetch::new(Instance(9), 7, file, Id::from(0), now);
-    assert!(fetch.next_question(now).is_some());
-    assert!(fetch.add(0, &[0; 7], now).is_err());
-    assert!(fetch.next_question(fetch.due()).is_some());
-    fetch.add(0, &[0; 7], now).unwrap();
+    let sender = Id::from(0);
+    let mut fetch = Fetch::new(Instance(9), 4 * CHUNK, Box::new(FailsOnce(false)), sender, now);
+    assert!(fetch.hear(sender, &chunk(0), now).is_err());
+    let positions = [2, 4, 0, 0, 1, 3].map(|index| {
+        fetch.hear(sender, &chunk(index), now).unwrap();
+        position(&mut fetch, now)
+    });
+    assert_eq!(positions, [0, 0, 1, 1, 3, 4]);
     assert!(fetch.is_whole());
 }
 
 #[test]
-fn lost_pieces_are_soon_requested_again_while_their_sender_offers_the_file() {
-    let began = Instant::now();
-    let mut fetch = Fetch::new(Instance(9), 7, Box::new(FailsOnce(false)), Id::from(0), began);
-    for _ in 0..10 {
-        let now = fetch.due();
-        assert!(fetch.next_question(now).is_some());
-        fetch.offered_by(Id::from(0), now);
-    }
-    assert!(fetch.due() < began + Duration::from_secs(4));
-}
-
-/// A fetch of this number of pieces into a file that takes all writes.
-fn fetch_of(pieces: u64, now: Instant) -> Fetch {
-    fetch_from(Id::from(0), pieces, now)
-}
-
-fn fetch_from(sender: Id, pieces: u64, now: Instant) -> Fetch {
-    Fetch::new(Instance(9), pieces * PIECE, Box::new(FailsOnce(true)), sender, now)
-}
-
-#[test]
-fn a_fetch_asks_for_ever_more_pieces_though_the_round_trip_is_long() {
-    for round_trip in [110, 150, 300].map(Duration::from_millis) {
-        let began = Instant::now();
-        let mut fetch = fetch_of(200, began);
-        let (mut now, mut link) = (began, VecDeque::new());
-        while !fetch.is_whole() {
-            if let Some(Transfer::Ask { at, pieces, .. }) = fetch.next_question(now) {
-                let offsets = (0..pieces.into()).map(|piece: u64| at + piece * PIECE);
-                link.extend(offsets.map(|at| (now + round_trip, at)));
-            }
-            now += Duration::from_millis(1);
-            while let Some((_, at)) = link.pop_front_if(|(arrives, _)| *arrives <= now) {
-                fetch.add(at, &[0; PIECE as usize], now).unwrap();
-            }
-            let pieces = fetch.has_come() / PIECE;
-            assert!(now - began < 12 * round_trip, "only {pieces} pieces at {round_trip:?}");
-        }
-    }
-}
-
-#[test]
-fn after_a_timeout_a_fetch_asks_for_all_its_gaps_at_once() {
-    let began = Instant::now();
-    let mut fetch = fetch_of(8, began);
-    let ask = |piece, pieces| Transfer::Ask { until: Instance(9), at: piece * PIECE, pieces };
-    assert_eq!(fetch.next_question(began), Some(ask(0, 8)));
-    for piece in [1, 4, 6] {
-        fetch.add(piece * PIECE, &[0; PIECE as usize], began).unwrap();
-    }
-    assert_eq!(fetch.next_question(began), None);
-    let now = fetch.due();
-    let is_due = |fetch: &Fetch| fetch.due() <= now;
-    let questions = std::iter::from_fn(|| is_due(&fetch).then(|| fetch.next_question(now))?);
-    assert_eq!(questions.collect::<Vec<_>>(), [ask(0, 1), ask(2, 2), ask(5, 1), ask(7, 1)]);
-}
-
-#[test]
-fn receivers_take_turns_and_no_piece_is_read_that_waits_already_or_is_under_way() {
-    let Machine { shelf, .. } = machine();
-    put(&shelf, &stored(10, 100_000));
-    let mut giver = Snapshotter::new(shelf);
-    let [one, other] = [1, 2].map(|number| Party::Leader(LeaderId(number)).id().unwrap());
-    for (by, pieces) in [(one, 3), (one, 4), (other, 3)] {
-        assert_eq!(giver.on_ask(by, Instance(10), (0, pieces), |at| at == PIECE), Ok(None));
-    }
-    let read = std::iter::from_fn(|| match giver.next_piece()? {
-        (to, Transfer::Piece { at, .. }) => Some((to, at / PIECE)),
-        other => panic!("{other:?}"),
-    });
-    assert_eq!(read.collect::<Vec<_>>(), [(one, 0), (other, 0), (one, 2), (other, 2), (one, 3)]);
-}
-
-#[test]
-fn a_receiver_waits_for_at_most_256_pieces() {
-    let Machine { shelf, .. } = machine();
-    put(&shelf, &stored(10, 330 * PIECE as usize));
-    let mut giver = Snapshotter::new(shelf);
-    for first in [256, 192, 128, 64, 0] {
-        giver.on_ask(a_leader(), Instance(10), (first * PIECE, 64), |_| false).unwrap();
-    }
-    let read: Vec<(Id, Transfer)> = std::iter::from_fn(|| giver.next_piece()).collect();
-    assert_eq!(read.len(), 256);
-    assert!(matches!(read[0].1, Transfer::Piece { at: 0, .. }), "the first ones are kept");
-}
-
-#[test]
-fn at_most_64_clients_wait_for_pieces_and_they_keep_no_leader_out() {
-    let Machine { shelf, .. } = machine();
-    let until = Instance(10);
+fn a_file_can_be_read_to_its_end_after_it_is_deleted() {
+    let scratch = Scratch::new(&std::env::temp_dir(), "deleted").unwrap();
+    let store = AnyStateMachine::new(KvStore::default());
+    let shelf = SnapshotDir::new(&Environment::system(), scratch.path(), &cluster(7), &store);
     put(&shelf, &stored(10, 100));
-    let mut giver = Snapshotter::new(shelf);
-    while giver.back_up(until, || stored(10, 100)) == Some(Transfer::Soon) {}
-    let is_noted = |giver: &mut Snapshotter, by| giver.on_ask(by, until, (0, 1), |_| false).is_ok();
-    assert!((0..64).all(|client| is_noted(&mut giver, Id::from(client))));
-    assert!(!is_noted(&mut giver, Id::from(64)));
-    assert!(is_noted(&mut giver, Id::from(63)) && is_noted(&mut giver, a_leader()));
-    giver.next_piece().unwrap();
-    assert!(is_noted(&mut giver, Id::from(64)));
-}
-
-#[test]
-fn a_deleted_file_is_not_gone_while_its_pieces_are_under_way() {
-    let mut giver = Snapshotter::new(machine().shelf);
-    let mut answer =
-        |is_under_way| giver.on_ask(a_leader(), Instance(10), (0, 1), |_| is_under_way).unwrap();
-    assert_eq!([answer(true), answer(false)], [None, Some(Transfer::Behind(Instance(10)))]);
-}
-
-#[test]
-fn only_a_leader_is_told_that_a_file_is_deleted_while_it_waits_for_pieces() {
-    let Machine { disk, shelf, environment, .. } = machine();
-    let until = Instance(10);
-    put(&shelf, &stored(10, 100_000));
-    let mut giver = Snapshotter::new(shelf);
-    while giver.back_up(until, || stored(10, 100_000)) == Some(Transfer::Soon) {}
-    for by in [a_leader(), Id::from(0)] {
-        giver.on_ask(by, until, (0, 3), |_| false).unwrap();
+    let giver = Snapshotter::new(shelf.clone());
+    let [early, late] = [(); 2].map(|()| giver.for_leader(Instance(10)).unwrap());
+    let whole = early.read(0, 1 << 20).unwrap();
+    for until in [20, 30] {
+        put(&shelf, &stored(until, 100));
     }
-    for _ in 0..2 {
-        assert_matches!(giver.next_piece(), Some((_, Transfer::Piece { at: 0, .. })));
-    }
-    for name in disk.files().into_keys() {
-        environment.look_at_folder(Path::new("/data")).remove(&name).unwrap();
-    }
-    assert_eq!(giver.next_piece(), Some((a_leader(), Transfer::Behind(until))));
-    assert!(giver.owes_pieces(), "the client still waits");
-    assert_eq!(giver.next_piece(), None);
-    assert!(!giver.owes_pieces());
-}
-
-/// The link takes a second for a piece, and loses nothing. Each needless request delays all later pieces.
-#[test]
-fn offers_do_not_hurry_a_fetch_over_a_slow_link() {
-    let began = Instant::now();
-    let mut fetch = fetch_of(18, began);
-    let mut link = VecDeque::new();
-    for tenths in 1..=4000 {
-        let now = began + tenths * Duration::from_millis(100);
-        if let Some(Transfer::Ask { at, pieces, .. }) = fetch.next_question(now) {
-            link.extend((0..pieces.into()).map(|piece: u64| at + piece * PIECE));
-        }
-        if let Some(at) = (tenths % 10 == 0).then(|| link.pop_front()).flatten() {
-            fetch.add(at, &[0; PIECE as usize], now).unwrap();
-        }
-        fetch.offered_by(Id::from(0), now);
-    }
-    assert!(fetch.is_whole(), "{} pieces have come", fetch.has_come() / PIECE);
-}
-
-#[test]
-fn a_fetch_gives_way_soon_unless_it_has_got_much_or_its_link_may_be_slow() {
-    let began = Instant::now();
-    // Returns the milliseconds of silence after these pieces. Late offers of the same file make no difference.
-    let patience = |mut fetch: Fetch, pieces: u64, gap: u64| {
-        let mut now = began;
-        for piece in 0..pieces {
-            fetch.next_question(now);
-            now += Duration::from_millis(gap);
-            fetch.add(piece * PIECE, &[0; PIECE as usize], now).unwrap();
-        }
-        (0..5000).find(|&millis| {
-            let now = now + Duration::from_millis(millis);
-            fetch.next_question(now);
-            fetch.offered_by(Id::from(0), now);
-            fetch.gives_way_to(Id::from(0), now)
-        })
-    };
-    let first_try = || fetch_of(100, began);
-    assert_eq!(patience(first_try(), 0, 0), Some(700));
-    assert_eq!(patience(first_try(), 63, 1), Some(700));
-    assert_eq!(patience(first_try(), 64, 1), Some(3000));
-    assert_eq!(patience(first_try(), 1, 600), Some(1200));
-    assert_eq!(patience(first_try().in_place_of(first_try()), 0, 0), Some(3000));
-    assert_eq!(patience(first_try().in_place_of(first_try()), 1, 1), Some(700));
-    assert!(
-        !first_try().gives_way_to(Id::from(1), began + Duration::from_secs(9)),
-        "a paused leader must ask first"
-    );
+    assert_eq!(early.read(0, 1 << 20).unwrap(), whole);
+    assert!(late.read(0, 1).is_err());
 }
 
 /// A leader that lacks the log, and is offered a file of 100 pieces by one leader after the other.
@@ -748,7 +613,7 @@ impl Taker {
     /// Repeats the offer until it is taken, and returns how many milliseconds that has taken.
     fn takes_offer(&mut self, leader: usize, until: u64) -> u64 {
         // The size tells the snapshots apart.
-        let (until, bytes) = (Instance(until), 100 * PIECE + until);
+        let (until, bytes) = (Instance(until), 100 * CHUNK + until);
         for millis in (0..5000).step_by(10) {
             self.hear(leader, Transfer::Offer { until, bytes });
             if self.snapshotter.progress().is_some_and(|progress| progress.total == bytes) {
@@ -767,47 +632,18 @@ fn a_late_piece_keeps_no_fetch_from_giving_way_to_another_leader() {
     let mut taker = Taker::new();
     taker.takes_offer(0, 10);
     taker.machine.clock.pass(Duration::from_millis(1200));
-    let bytes = vec![0; PIECE as usize];
-    taker.hear(0, Transfer::Piece { until: Instance(10), at: 0, bytes });
+    let bytes = vec![0; CHUNK as usize];
+    taker.hear(0, Transfer::Chunk { until: Instance(10), at: 0, bytes });
     assert_eq!(taker.takes_offer(1, 20), 700);
 }
 
-/// No piece arrives. The senders may have lost power, and their offers may be late. Or the link is very slow, and no fetch
-/// would get a piece if the senders took turns at that pace.
+/// Nothing arrives. The senders may have lost power, or the link is very slow.
 #[test]
-fn a_fetch_gives_way_soon_to_each_other_leader_but_only_once() {
+fn a_fetch_gives_way_to_other_leaders_ever_more_slowly() {
     let mut taker = Taker::new();
-    let offers = [(0, 10), (0, 20), (1, 30), (2, 40), (0, 20), (1, 30), (2, 40)];
+    let offers = [(0, 10), (1, 20), (2, 30), (0, 40)];
     let waits = offers.map(|(leader, until)| taker.takes_offer(leader, until));
-    assert_eq!(waits, [0, 700, 700, 700, 3000, 3000, 3000]);
-}
-
-/// Each sender has another file, and offers it all the time. The link loses four of five pieces.
-#[test]
-fn two_senders_on_a_lossy_link_do_not_take_turns_for_ever() {
-    let mut turns = 0;
-    for seed in 0..10 {
-        let mut random = fastrand::Rng::with_seed(seed);
-        let began = Instant::now();
-        let mut now = began;
-        let mut fetch = fetch_of(1000, now);
-        while !fetch.is_whole() {
-            assert!(now < began + Duration::from_secs(900), "seed {seed}, after {turns} turns");
-            now += Duration::from_millis(50);
-            if let Some(Transfer::Ask { at, pieces, .. }) = fetch.next_question(now) {
-                for piece in (0..u64::from(pieces)).filter(|_| random.u8(..5) == 0) {
-                    fetch.add(at + piece * PIECE, &[0; PIECE as usize], now).unwrap();
-                }
-            }
-            fetch.offered_by(fetch.from(), now);
-            let other = Id::from(1 - usize::from(fetch.from()));
-            if fetch.gives_way_to(other, now) {
-                turns += 1;
-                fetch = fetch_from(other, 1000, now).in_place_of(fetch);
-            }
-        }
-    }
-    assert!(turns > 0, "no fetch has given way");
+    assert_eq!(waits, [0, 700, 1400, 2800]);
 }
 
 /// A state machine whose snapshots take until the gate is opened, but no longer than `patience`.
@@ -923,10 +759,10 @@ fn backups_are_kept_only_while_clients_fetch_them() {
         let mut want = || snapshotter.back_up(Instance(until), || stored(until, 100)).unwrap();
         assert_eq!(want(), Transfer::Soon);
         let Transfer::Offer { bytes, .. } = want() else { panic!() };
-        let ask = Transfer::Ask { until: Instance(until), at: 0, pieces: 1 };
+        let ask = Transfer::Ask { until: Instance(until), at: 0 };
         let pieces = answers(&mut snapshotter, Id::from(2), ask);
         assert!(
-            matches!(&pieces[..], [Transfer::Piece { bytes: it, .. }] if it.len() as u64 == bytes)
+            matches!(&pieces[..], [Transfer::Chunk { bytes: it, .. }] if it.len() as u64 == bytes)
         );
         assert!(disk.files().len() <= 2);
         clock.pass(Duration::from_secs(1));
@@ -934,7 +770,7 @@ fn backups_are_kept_only_while_clients_fetch_them() {
     // Both files were sent whole, and slower clients still fetch them.
     let fetch_both = |snapshotter: &mut Snapshotter| {
         [18, 19].map(Instance).map(|until| {
-            let ask = Transfer::Ask { until, at: 0, pieces: 1 };
+            let ask = Transfer::Ask { until, at: 0 };
             answers(snapshotter, Id::from(3), ask).len()
         })
     };
@@ -962,11 +798,11 @@ fn a_leader_gets_the_snapshot_and_a_client_the_backup_of_one_instance() {
     let fetch = |snapshotter: &mut Snapshotter, by: Id| match answers(
         snapshotter,
         by,
-        Transfer::Ask { until, at: 0, pieces: 1 },
+        Transfer::Ask { until, at: 0 },
     )
     .pop()?
     {
-        Transfer::Piece { bytes, .. } => Some(bytes),
+        Transfer::Chunk { bytes, .. } => Some(bytes),
         other => panic!("{other:?}"),
     };
     let client = Id::from(2);

@@ -1,6 +1,5 @@
 //! Rare cases that the simulator has found, each as a script that asserts that its case has happened.
 
-use std::assert_matches;
 use std::task::Waker;
 
 use synod_machine::kv::KvCommand;
@@ -203,7 +202,10 @@ fn a_primary_replaces_a_damaged_snapshot_that_a_follower_needs() {
 /// The other leader has only a later snapshot, so the follower must give up its fetch.
 #[test]
 fn a_follower_catches_up_though_the_sender_of_its_snapshot_falls_silent() {
-    let mut settings = members(3);
+    // The follower has no acceptor from which it could take the decrees.
+    let mut settings = members(4);
+    settings.machines[2].has_acceptor = false;
+    settings.machines[3].has_leader = false;
     settings.limits.snapshot = 1000;
     let mut cluster = Script::new(settings);
     cluster.elect(0);
@@ -404,9 +406,9 @@ fn begin_backup(cluster: &mut Script) -> Instance {
     (0..100).find_map(offer).expect("no backup is offered")
 }
 
-/// A piece takes 24 ms to read, and the client asks for all 40 three times.
+/// The file takes a second to read, and the client asks three times.
 #[test]
-fn a_primary_serves_between_the_pieces_of_a_backup_from_a_slow_disk() {
+fn a_primary_serves_while_it_reads_a_backup_from_a_slow_disk() {
     let mut cluster = Script::new(members(3));
     cluster.elect(0);
     for key in 0..20 {
@@ -414,50 +416,23 @@ fn a_primary_serves_between_the_pieces_of_a_backup_from_a_slow_disk() {
         assert!(cluster.ask(&put.encode().unwrap()).is_some());
     }
     let until = begin_backup(&mut cluster);
+    let offer = cluster.exchange(0, &Transfer::Want(Instance(1)));
+    let [Transfer::Offer { bytes, .. }] = offer[..] else { panic!("{offer:?}") };
+    let elections = cluster.elections().len();
     cluster.members[0].roles[0].disk.snapshots_take(3 * MILLI / 2);
     for _ in 0..3 {
-        cluster.send(0, &Transfer::Ask { until, at: 0, pieces: 40 });
+        cluster.send(0, &Transfer::Ask { until, at: 0 });
     }
     cluster.pass(10 * MILLI);
     let took = cluster.put();
-    assert!((24 * MILLI..200 * MILLI).contains(&took), "{took:?}");
-    cluster.pass(4 * SECOND);
-    let pieces = cluster.answers::<Transfer>().len();
-    assert!((40..45).contains(&pieces), "{pieces} pieces");
-}
-
-#[test]
-fn a_backup_from_a_slow_disk_does_not_depose_the_primary() {
-    let mut cluster = Script::new(members(3));
-    cluster.elect(0);
-    put_bytes(&mut cluster, 20_000);
-    let until = begin_backup(&mut cluster);
-    let elections = cluster.elections().len();
-    cluster.members[0].roles[0].disk.snapshots_take(50 * MILLI);
-    cluster.send(0, &Transfer::Ask { until, at: 0, pieces: 4 });
-    cluster.pass(100 * MILLI);
-    let busy_until = cluster.members[0].roles[0].clock.elapsed();
-    assert!(busy_until > cluster.now() + SECOND / 2, "the read is quick");
-    cluster.pass(3 * SECOND);
-    assert_eq!(cluster.elections().len(), elections);
-    let answers: Vec<Transfer> = cluster.answers();
-    assert_matches!(answers[..], [Transfer::Piece { at: 0, .. }, ..]);
-}
-
-/// The request lies beyond the end of the file, so the primary only looks up its length.
-#[test]
-fn a_slow_lookup_of_a_backup_does_not_depose_the_primary() {
-    let mut cluster = Script::new(members(3));
-    cluster.elect(0);
-    put_bytes(&mut cluster, 2000);
-    let until = begin_backup(&mut cluster);
-    let elections = cluster.elections().len();
-    cluster.members[0].roles[0].disk.snapshots_take(4 * SECOND / 5);
-    cluster.send(0, &Transfer::Ask { until, at: 1 << 20, pieces: 1 });
-    cluster.pass(100 * MILLI);
-    let busy_until = cluster.members[0].roles[0].clock.elapsed();
-    assert!(busy_until > cluster.now() + SECOND / 2, "the lookup is quick");
-    cluster.pass(3 * SECOND);
+    assert!(took < 20 * MILLI, "{took:?}");
+    let chunks = |cluster: &mut Script| {
+        let answers = cluster.answers::<Transfer>().into_iter();
+        answers.filter(|answer| matches!(answer, Transfer::Chunk { .. })).count()
+    };
+    assert_eq!(chunks(&mut cluster), 0, "the disk is quick");
+    cluster.pass(2 * SECOND);
+    assert_eq!(chunks(&mut cluster) as u64, bytes.div_ceil(16 << 10));
     assert_eq!(cluster.elections().len(), elections);
 }
 

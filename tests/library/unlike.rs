@@ -429,3 +429,20 @@ fn a_command_that_waits_for_a_new_cluster_gets_the_newest_version() {
     let in_version_2 = [&2_u32.to_le_bytes()[..], &2_u64.to_le_bytes()].concat();
     assert_eq!(first_reply, Some(Answer::Reply(in_version_2.into())));
 }
+
+/// It may have applied the command before its restart, so the primary cannot go on without its word.
+#[test]
+fn after_a_panic_the_primary_waits_no_longer_than_its_only_follower_applies_its_log() {
+    let mut cluster = counting(3, 1 << 20, &[], 0);
+    for _ in 0..100 {
+        cluster.ask(b"small");
+    }
+    cluster.isolate(2);
+    cluster.members[1].machine.apply = 60 * MILLI;
+    cluster.start_with_machine(1, WELL);
+    let began = cluster.now();
+    assert_eq!(cluster.ask(b"poison"), Some(Answer::Panicked));
+    let took = cluster.now() - began;
+    // It gives the silent leader a second more.
+    assert!((6000 * MILLI..7200 * MILLI).contains(&took), "{took:?}");
+}

@@ -9,7 +9,7 @@ use super::house::{code, is_test, root, sources};
 /// From the bottom to the top. A part imports only parts in earlier rows.
 const LAYERS: &[&[&str]] = &[
     &["advice", "bounded", "system", "web"],
-    &["read_ahead", "tcp"],
+    &["tcp"],
     &["env"],
     &["membership"],
     &["wire"],
@@ -31,13 +31,13 @@ const EXCEPTIONS: [&str; 2] =
 
 const SERVICES: &[&str] = &[
     "host::membership::admission",
-    "host::liveness::campaigns",
+    "host::liveness::timeouts",
     "host::clients",
     "host::machine::digests",
     "host::machine::divergence",
     "host::membership::gossip",
     "host::machine::readers",
-    "host::replication",
+    "host::peers",
     "host::machine::snapshots",
     "host::machine::submitter",
     "host::telemetry",
@@ -168,9 +168,8 @@ fn a_service_knows_neither_another_nor_the_host() {
             );
         }
     }
-    assert!(SERVICES.iter().all(
-        |service| imports.reaches("host::services", service) || service.ends_with("telemetry")
-    ));
+    assert!(SERVICES.iter().all(|service| imports.reaches("host::prepared", service)
+        || imports.reaches("host::liveness", service)));
 }
 
 /// Only the list of public names has the crates of the checks.

@@ -1,7 +1,6 @@
 //! Limits the bytes of the writes that are being proposed, and decides which of the others is next.
 //!
-//! That limit is the **window**. A write that was proposed is applied even if its client leaves, so the window has only
-//! what the cluster does in a part of the clients' time. It grows while writes are quick and others wait.
+//! That limit is the **window**. It is fixed, because synod's client and the primary send and take only what can be done in time.
 //!
 //! Writes are admitted in order, and one that has waited for too long is refused. If far more arrive than can be done,
 //! all would be admitted at the last moment. Two rules prevent that:
@@ -11,20 +10,16 @@
 //! - In a [flood](FLOOD) of small writes or transactions, the newest goes first.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::write_rate::WriteRate;
 
 /// A write is refused unread if it would need more than this part of the time that it may wait.
 const PART_IN_QUEUE: f64 = 0.75;
-
-/// A write is slow if the cluster needs more than this part of the time that it might have waited.
-const PART_IN_CLUSTER: f64 = 0.25;
 
 /// The newest write goes first if the queue needs so many times as long as that write may wait.
 ///
@@ -42,9 +37,6 @@ pub struct Admission(Arc<Mutex<State>>);
 /// All sizes are in bytes.
 struct State {
     window: usize,
-    /// The window at the start. One that is not used shrinks no further than this.
-    initial_window: usize,
-    window_limits: RangeInclusive<usize>,
     in_flight: usize,
     /// The writes that wait, by the order of arrival.
     queue: BTreeMap<u64, Waiter>,
@@ -75,17 +67,14 @@ pub struct Permit {
     admission: Admission,
     number: u64,
     bytes: usize,
-    slow_from: Instant,
     is_done: bool,
 }
 
 impl Admission {
     /// A write that is larger than the window is admitted alone.
-    pub fn new(initial_window: usize, window_limits: RangeInclusive<usize>) -> Self {
+    pub fn new(window: usize) -> Self {
         Admission(Arc::new(Mutex::new(State {
-            window: initial_window,
-            initial_window,
-            window_limits,
+            window,
             in_flight: 0,
             queue: BTreeMap::new(),
             queued: 0,
@@ -121,18 +110,10 @@ impl Admission {
 
     /// Waits for room, for at most the time `within`.
     pub async fn admit(&self, bytes: usize, within: Duration) -> Option<Permit> {
-        let slow_from = || Instant::now() + within.mul_f64(PART_IN_CLUSTER);
         let (number, turn) = self.state().enter(bytes, within);
-        let mut permit = Permit {
-            admission: self.clone(),
-            number,
-            bytes,
-            slow_from: slow_from(),
-            is_done: false,
-        };
+        let permit = Permit { admission: self.clone(), number, bytes, is_done: false };
         if let Some(turn) = turn {
             timeout(within, turn).await.ok()?.ok()?;
-            permit.slow_from = slow_from();
         }
         Some(permit)
     }
@@ -154,7 +135,6 @@ impl Drop for Permit {
             if !state.queue.is_empty() {
                 state.rate.count(if self.is_done { self.bytes } else { 0 });
             }
-            state.adjust_window(self.bytes, self.is_done && Instant::now() < self.slow_from);
             state.in_flight -= self.bytes;
         }
         state.fill_window();
@@ -181,20 +161,6 @@ impl State {
         self.queue.insert(number, Waiter { bytes, may_wait, admit });
         self.queued += bytes;
         (number, Some(turn))
-    }
-
-    /// Learns from a write that has ended. In one round trip, the window doubles or halves at most.
-    fn adjust_window(&mut self, bytes: usize, was_quick: bool) {
-        // Of a window that is not used, nobody knows whether the cluster can still carry it.
-        let is_unused = self.queue.is_empty() && self.in_flight < self.window / 4;
-        let smaller = self.window.saturating_sub(bytes / 2);
-        if !was_quick {
-            self.window = smaller.max(*self.window_limits.start());
-        } else if is_unused {
-            self.window = smaller.max(self.window.min(self.initial_window));
-        } else if !self.queue.is_empty() {
-            self.window = (self.window + bytes).min(*self.window_limits.end());
-        }
     }
 
     fn fill_window(&mut self) {

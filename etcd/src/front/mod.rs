@@ -64,11 +64,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 const MIN_COMMAND_BYTES: usize = synod::MOST_BYTES / synod::MOST_REQUESTS;
 /// The bytes by which a command may exceed `--max-request-bytes`, for the fields around the client's request.
 const COMMAND_OVERHEAD: usize = 64;
-/// The bounds on the bytes of the writes that are being proposed. Both windows together fit into synod's client.
-const MIN_WINDOW: usize = 256 << 10;
-const INITIAL_WINDOW: usize = 5 << 19;
-const MAX_WINDOW: usize = synod::MOST_BYTES / 4 * 3;
-const MAX_UPKEEP_WINDOW: usize = synod::MOST_BYTES / 8;
+/// The bytes of the writes, and of the other commands, that are being proposed. Both together fit into synod's client.
+const WINDOW: usize = synod::MOST_BYTES / 4;
+const UPKEEP_WINDOW: usize = synod::MOST_BYTES / 8;
 
 pub type View = Seen<Store>;
 
@@ -141,8 +139,8 @@ impl Front {
             own_disk: member.own_disk(),
             reporter: member.reporter(),
             hub: hub::Hub::default(),
-            admission: Admission::new(INITIAL_WINDOW, MIN_WINDOW..=MAX_WINDOW),
-            upkeep: Admission::new(INITIAL_WINDOW, INITIAL_WINDOW..=MAX_UPKEEP_WINDOW),
+            admission: Admission::new(WINDOW),
+            upkeep: Admission::new(UPKEEP_WINDOW),
             last_write: AtomicU64::new(0),
             is_ready: latest::Sender::new(false),
             has_quorum: latest::Sender::new(true),
@@ -219,7 +217,8 @@ impl Front {
     /// Gets a command applied, and returns its reply with a header for the client. The store checks the caller's rights.
     async fn propose(&self, caller: &Caller, mut command: Command) -> Result<(Header, Reply)> {
         let length = command.encoded_len();
-        require(length <= self.limits.max_request_bytes as usize + COMMAND_OVERHEAD, TOO_LARGE)?;
+        let max_length = self.limits.max_request_bytes as usize + COMMAND_OVERHEAD;
+        require(length <= max_length.min(synod::LARGEST_COMMAND), TOO_LARGE)?;
         if *caller != Caller::default() {
             command.caller = Some(caller.clone());
         }

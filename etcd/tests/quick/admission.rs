@@ -38,7 +38,7 @@ const OVERLOAD: Load = Load {
 };
 
 fn one_at_a_time() -> Admission {
-    Admission::new(1, 1..=1)
+    Admission::new(1)
 }
 
 async fn write(admission: Admission, load: Load) -> Outcome {
@@ -73,16 +73,6 @@ fn admitted_within(outcomes: &[Outcome], time: Duration) -> usize {
         .iter()
         .filter(|it| matches!(it, Outcome::AdmittedAfter(waited) if *waited <= time))
         .count()
-}
-
-/// Returns how many large writes are admitted without a wait, and keeps their room for ever.
-async fn use_up(admission: &Admission) -> usize {
-    let mut count = 0;
-    while let Some(permit) = admission.admit(LARGE, Duration::ZERO).await {
-        std::mem::forget(permit);
-        count += 1;
-    }
-    count
 }
 
 #[tokio::test(start_paused = true)]
@@ -143,20 +133,6 @@ async fn writes_that_wait_for_an_election_are_all_done_after_it() {
     let (_, outcomes) = tokio::join!(stalled, offer(&admission, load));
     assert_eq!(admitted_within(&outcomes, TIMEOUT), 200);
     assert!(admitted_within(&outcomes, TIMEOUT / 2) < 200, "some must have waited");
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_window_grows_for_a_distant_cluster_and_shrinks_for_a_slow_or_idle_one() {
-    let distant = Load { count: 1000, in_cluster: 50 * MILLI, ..OVERLOAD };
-    let slow = Load { count: 3000, in_cluster: TIMEOUT / 2, ..distant };
-    let idle = Load { interval: 100 * MILLI, ..distant };
-    for (next, window) in [(distant, 40..=200), (slow, 2..=2), (idle, 8..=8)] {
-        let admission = Admission::new(8 * LARGE, 2 * LARGE..=200 * LARGE);
-        assert_eq!(admitted_within(&offer(&admission, distant).await, TIMEOUT), distant.count);
-        offer(&admission, next).await;
-        let writes = use_up(&admission).await;
-        assert!(window.contains(&writes), "{writes} is not in {window:?}");
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_machine::kv::KvCommand;
-use synod_paxos::pieces::{Label, Piece};
+use synod_paxos::pieces::Payload;
 use synod_paxos::{
     Answer, AnyStateMachine, Command, Context, Decree, Done, Instance, Outcome, RequestId,
 };
@@ -322,11 +322,10 @@ impl Applied {
     }
 }
 
-/// Reads a log as a state machine gets it, in the plainest way: with its time, and with large commands whole.
+/// Reads a log as a state machine gets it, in the plainest way: with its time, and without marks.
 #[derive(Debug, Default)]
 pub(crate) struct PlainLog {
     millis: u64,
-    pieces: BTreeMap<Label, BTreeMap<usize, Vec<u8>>>,
 }
 
 impl PlainLog {
@@ -340,16 +339,8 @@ impl PlainLog {
         let command = decree.command()?;
         self.millis = self.millis.max(command.view().time().unwrap_or_default());
         let context = is_applied.then(|| Context::new(at, Duration::from_millis(self.millis)))?;
-        let Some(piece) = Piece::decode(&command.payload) else {
-            return Some((context, command.clone()));
-        };
-        self.pieces.entry(piece.label).or_default().insert(piece.offset, piece.bytes.to_vec());
-        let pieces = piece.is_last().then(|| self.pieces.remove(&piece.label))??;
-        let mut whole = Vec::new();
-        for (offset, bytes) in pieces {
-            whole.extend(bytes.get(whole.len().checked_sub(offset)?..)?);
-        }
-        Some((context, Command { payload: whole.into(), ..command.clone() }))
+        let Payload::Command(payload) = Payload::decode(&command.payload) else { return None };
+        Some((context, Command { payload: payload.into(), ..command.clone() }))
     }
 }
 

@@ -5,14 +5,14 @@ use synod_paxos::Timer::{Apply, Election, Handover, Heartbeat, Snapshot};
 
 use super::members::{
     ANSWERED, CHOSEN, CLOSE, DECIDES, LISTENER, ONE, ONE_ANSWERS_ALL, OWN_READS, READER, TRIMS,
-    WRITER_AND_READER, crash_of, founded, ticking, with,
+    WRITER_AND_READER, crash_of, founded, with,
 };
 use super::reads::{FRESH, SEES};
 use super::{
     ALONE, CLIENT, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN,
     SYSTEM, campaigner, follower, founder,
 };
-use crate::application::{EVEN, Kept, LARGE};
+use crate::application::{EVEN, Kept, LARGE, LIKE_A_PIECE};
 use crate::system::{Bounds, ClientBounds, Close, Crashes, LeaderBounds, LeftOut, System};
 
 pub(super) const WHOLE: &str = "half a command is never applied";
@@ -44,7 +44,7 @@ const NO_COMMANDS: &[LeftOut] = no_clients_and![
 const ONE_LEADER: &[LeftOut] =
     &[NONE_REJECTED, NONE_UNKNOWN, ALONE, NONE_FINAL, NONE_TRUE, NONE_OVER];
 
-pub(super) static APPLICATIONS: [System; 16] = [
+pub(super) static APPLICATIONS: [System; 15] = [
     System {
         name: "member-local-read",
         about: "a client reads from the state of a follower",
@@ -161,21 +161,21 @@ pub(super) static APPLICATIONS: [System; 16] = [
         ..SYSTEM
     },
     System {
-        name: "member-pieces",
-        about: "a client sends a command in pieces, and the leader restarts from a snapshot between them",
+        name: "member-large-command",
+        about: "a client sends a large command that looks like a piece, and the leader restarts from a snapshot",
         bounds: Bounds {
             leaders: &[with(&[Snapshot], founder(&[1], 0))],
             instances: 2,
             rounds: 2,
             snapshot: 1,
             tally: Some(Kept::InMemory),
-            clients: &[ClientBounds { payloads: &[&LARGE], ..CLIENT }],
+            clients: &[ClientBounds { payloads: &[&LIKE_A_PIECE], ..CLIENT }],
             crashes: crash_of(&["L1"]),
             ..ONE
         },
-        also: &[WHOLE, ANSWERED],
+        also: &[WHOLE, ANSWERED, REACHED],
         left_out: ONE_LEADER,
-        states: 33_039,
+        states: 1_219,
         ..SYSTEM
     },
     System {
@@ -208,26 +208,6 @@ pub(super) static APPLICATIONS: [System; 16] = [
         },
         also: &[WHOLE, CHOSEN, "a gap is filled by a no-op"],
         states: 5_788,
-        ..SYSTEM
-    },
-    System {
-        name: "member-dropped-piece",
-        about: "the tick of a successor drops a stored piece, while a second command keeps its client's session open",
-        bounds: Bounds {
-            leaders: &[
-                to_second(with(&[Handover], founder(&[1], 0))),
-                ticking(follower(&[1], &[])),
-            ],
-            instances: 4,
-            window: 1,
-            lease: 2,
-            tally: Some(Kept::InMemory),
-            clients: &[ClientBounds { commands: 2, payloads: &[&LARGE], at_once: 2, ..CLIENT }],
-            ..ONE
-        },
-        also: &["a piece is dropped", REACHED, WHOLE],
-        left_out: &[],
-        states: 52_152_132,
         ..SYSTEM
     },
     System {

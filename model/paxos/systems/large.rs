@@ -127,7 +127,7 @@ pub static LARGE: [System; 4] = [
     },
     System {
         name: "member-everything-on-disk",
-        about: "the same with local reads, a learner, a named successor, pieces and state machines on disk",
+        about: "the same with local reads, a learner, a named successor, a large command and state machines on disk",
         bounds: Bounds {
             leaders: &[to_second(LEADER_OF_ALL), LEADER_OF_ALL, LEADER_OF_ALL],
             tally: Some(Kept::OnDisk),

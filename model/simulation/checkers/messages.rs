@@ -1,11 +1,13 @@
 //! Checks the hosts as a network: an actor may hear only what another actor has sent.
 //!
-//! A batch means the same as one message for each decree, so it may arrive in parts. A trim point may arrive
-//! [lowered](crate::host::replication::shared). Chosen decrees and snapshots may come from the sender's disk; the
+//! A batch means the same as one message for each decree, so it may arrive in parts, and so may a request for
+//! decrees. A trim point may arrive
+//! [lowered](crate::host::peers::shared). Chosen decrees and snapshots may come from the sender's disk; the
 //! checker of steps compares them with the votes.
 //!
 //! News of members is checked in the same way: a host may know only of an epoch or a release that some actor has reached.
 
+use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
@@ -27,6 +29,8 @@ pub struct MessageChecker {
     sent: FxHashSet<u64>,
     /// The highest trim point that each role has sent in each epoch.
     trimmed: FxHashMap<(Id, u32), Instance>,
+    /// The instances that each role has asked for in each epoch: the highest end for each start.
+    asked: FxHashMap<(Id, u32), BTreeMap<Instance, Instance>>,
     /// The latest epoch of any actor, and whether an actor has released the earlier ones.
     reached: Stage,
     trimming: TrimChecker,
@@ -37,6 +41,7 @@ impl MessageChecker {
         MessageChecker {
             sent: FxHashSet::default(),
             trimmed: FxHashMap::default(),
+            asked: FxHashMap::default(),
             reached: (0, true),
             trimming: TrimChecker::new(cluster),
         }
@@ -81,12 +86,20 @@ impl MessageChecker {
                 let highest = self.trimmed.entry((by, epoch)).or_default();
                 *highest = (*until).max(*highest);
             }
+            if let (epoch, Message::CatchUp { from, until }) = message.parts() {
+                let end = self.asked.entry((by, epoch)).or_default().entry(*from).or_default();
+                *end = (*until).max(*end);
+            }
             self.sent.extend(hashes(by, message));
         }
         for (from, message) in &traffic.heard {
             let was_sent = match message.parts() {
                 (epoch, Message::Trimmed { until }) => {
                     self.trimmed.get(&(*from, epoch)) >= Some(until)
+                }
+                (epoch, Message::CatchUp { from: first, until }) => {
+                    let asked = self.asked.get(&(*from, epoch)).into_iter();
+                    asked.flat_map(|asked| asked.range(..=first).rev()).any(|(_, end)| until <= end)
                 }
                 _ => hashes(*from, message).all(|hash| self.sent.contains(&hash)),
             };

@@ -78,6 +78,18 @@ pub fn bound(cluster: &Cluster) -> Duration {
     CONSTANT + ELECTION_TIMEOUTS * election_timeout(cluster)
 }
 
+/// Returns true if a command has panicked at the primary, and no majority has reached it. No answer would be safe, so the
+/// primary waits for as long as a follower applies its log, as a failover to that follower would.
+fn awaits_witness(cluster: &Cluster) -> bool {
+    let primary = cluster.current_primary().and_then(|member| cluster.members[member].leader());
+    let skipped = primary.map(|leader| &leader.executor().machine().skipped().instances);
+    let Some(panic) = skipped.and_then(|instances| instances.last()) else { return false };
+    let leaders = || cluster.listed().filter_map(|member| member.leader());
+    let is_applying = leaders().any(|it| it.learner().has_backlog());
+    let witnesses = leaders().filter(|it| it.learner().first_unchosen() > *panic).count();
+    is_applying && 2 * witnesses <= cluster.listed().filter(|it| it.machine.has_leader).count()
+}
+
 impl ProgressChecker {
     pub(super) fn new(cluster: &Cluster, largest_command: usize) -> Self {
         ProgressChecker {
@@ -184,6 +196,6 @@ impl ProgressChecker {
             leaders().map(|leader| leader.unanswered(false).0).fold(open_writes, usize::max);
         let is_overloaded = queued as u64 > cluster.config.limits.window
             || cluster.settings.slowest_apply() * queued as u32 > CONSTANT / 2;
-        is_catching_up && has_learned || is_overloaded && has_chosen
+        (is_catching_up || awaits_witness(cluster)) && has_learned || is_overloaded && has_chosen
     }
 }

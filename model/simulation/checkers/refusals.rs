@@ -1,6 +1,5 @@
 //! Checks that a request ends without an answer only for a reason that is true.
 
-use synod_paxos::limits::MAX_COMMAND;
 use synod_paxos::{Instance, Outcome, Rejected, RequestId, StoreFull, Unknown};
 
 use super::ledger::Ledger;
@@ -74,7 +73,6 @@ impl RefusalChecker {
             (Outcome::Rejected(Rejected::TooLarge), ..) => {
                 command.len() > cluster.new_state_machine().largest_command()
             }
-            (Outcome::Rejected(Rejected::NoRoom), ..) => command.len() > MAX_COMMAND,
             _ => false,
         };
         if !is_true {

@@ -47,20 +47,20 @@ pub struct WasteChecker {
     period: Option<Range<Time>>,
     first: Option<Reading>,
     last: Option<Reading>,
-    /// The size of each piece of a large command that may have crossed the network in the period.
-    pieces: BTreeMap<RequestId, usize>,
+    /// The size of each large command that may have crossed the network in the period.
+    large: BTreeMap<RequestId, usize>,
 }
 
 impl WasteChecker {
     pub(super) fn new(period: Option<Range<Time>>) -> Self {
-        WasteChecker { period, first: None, last: None, pieces: BTreeMap::new() }
+        WasteChecker { period, first: None, last: None, large: BTreeMap::new() }
     }
 
     pub(super) fn check_turn(&mut self, cluster: &Cluster, turn: &Turn) -> Result<(), Failure> {
         let at = cluster.now();
         let Some(period) = self.period.clone() else { return Ok(()) };
         if (period.start.saturating_sub(MAX_LAG)..period.end).contains(&at) {
-            self.note_pieces(turn);
+            self.note_large(turn);
         }
         if !period.contains(&at) {
             return Ok(());
@@ -79,12 +79,12 @@ impl WasteChecker {
         Ok(())
     }
 
-    fn note_pieces(&mut self, turn: &Turn) {
+    fn note_large(&mut self, turn: &Turn) {
         for message in &turn.traffic.sent {
             let Message::Accept(batch) = message.parts().1 else { continue };
             for command in batch.decrees.iter().flatten() {
                 if command.payload.len() > MAX_COMMAND {
-                    self.pieces.insert(command.id, command.payload.len());
+                    self.large.insert(command.id, command.payload.len());
                 }
             }
         }
@@ -108,7 +108,7 @@ impl WasteChecker {
         let (done, failed) =
             exchanges.iter().filter(has_ended).partition(|it| matches!(it.told, Told::Done(_)));
         let surge =
-            Measured { first, last, done, failed, pieces: self.pieces.values().copied().collect() };
+            Measured { first, last, done, failed, large: self.large.values().copied().collect() };
         surge.check_rate(cluster)?;
         surge.check_bytes(cluster.listed_roles().count())?;
         surge.check_work(ledger)
@@ -121,9 +121,8 @@ struct Measured<'a> {
     last: Reading,
     done: Vec<&'a Exchange>,
     failed: Vec<&'a Exchange>,
-    /// The sizes of the pieces. Each is a request that the primary answers by itself. The whole command takes seconds, so
-    /// it may end after the last reading, or its client may give up.
-    pieces: Vec<usize>,
+    /// The sizes of the large commands. One takes seconds, so it may end after the last reading.
+    large: Vec<usize>,
 }
 
 impl Measured<'_> {
@@ -162,7 +161,7 @@ impl Measured<'_> {
     fn check_bytes(&self, roles: usize) -> Result<(), Failure> {
         let commands = self.done.iter().map(|it| it.command.len());
         let whole = commands.filter(|size| *size <= MAX_COMMAND);
-        let done = with_overhead(whole.chain(self.pieces.iter().copied()));
+        let done = with_overhead(whole.chain(self.large.iter().copied()));
         let failed = with_overhead(self.failed.iter().map(|it| it.command.len()));
 
         let first = self.first.statistics;
@@ -203,7 +202,7 @@ mod tests {
     use super::*;
 
     /// Checks a second in which two roles have sent each other these bytes, and no command has ended.
-    fn verdict(upkeep: u64, others: u64, pieces: &[usize]) -> Result<(), String> {
+    fn verdict(upkeep: u64, others: u64, large: &[usize]) -> Result<(), String> {
         let usage = Usage { commands: 0, reads: 0 };
         let first = Reading { at: Time::ZERO, statistics: Statistics::default(), usage };
         let statistics = Statistics {
@@ -213,7 +212,7 @@ mod tests {
         };
         let last = Reading { at: Time::from_secs(1), statistics, usage };
         let surge =
-            Measured { first, last, done: Vec::new(), failed: Vec::new(), pieces: pieces.to_vec() };
+            Measured { first, last, done: Vec::new(), failed: Vec::new(), large: large.to_vec() };
         surge.check_bytes(2).map_err(|failure| failure.what)
     }
 
@@ -225,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_may_reach_each_role_once_although_its_command_has_not_ended() {
+    fn a_large_command_may_reach_each_role_once_although_it_has_not_ended() {
         assert_eq!(verdict(0, 2 * 33_000, &[33_000]), Ok(()));
         assert!(verdict(0, 3 * 33_000, &[33_000]).unwrap_err().contains("members send 99000"));
     }

@@ -208,8 +208,7 @@ impl BackupClient {
             disk.set_flakiness(Some((flakiness, self.random.fork())));
         }
         let download =
-            Download::new(("the leader", below), file, (TIMEOUT, self.socket.clock.now()))
-                .buggified(self.socket.environment.buggify());
+            Download::new(("the leader", below), file, (TIMEOUT, self.socket.clock.now()));
         self.current = Some(Current { leader, download, disk, known, waits_since: None });
         Ok(())
     }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use synod_paxos::limits::MAX_COMMAND;
 use synod_paxos::{
     Asking, ClientId, Handle, Invariants, LeaderId, Outcome, Rejected, RequestId, Session, holds,
 };
@@ -40,9 +39,6 @@ const MAX_OUTDATED_COMMANDS: u32 = 3;
 
 /// The timeout of a client that does not give up.
 pub const NEVER: Duration = Duration::from_secs(3600);
-
-/// It is shorter than most round trips.
-const HASTY_TIMEOUT: Duration = Duration::from_micros(200);
 
 /// A client must not send a command under a lease that it has not used for this long, because that may have expired.
 const MAX_IDLE_LEASE: Duration = Duration::from_millis(1_100);
@@ -295,9 +291,7 @@ impl Client {
             *sent += 1;
         }
         let command = self.commands.next(&mut self.random);
-        // Large commands are few, and resuming one has steps of its own.
-        let named = if command.len() > MAX_COMMAND { 2 } else { self.pace.named };
-        let is_named = one_in(&mut self.random, named);
+        let is_named = one_in(&mut self.random, self.pace.named);
         self.send(command, is_named, now)?;
         self.asked += 1;
         self.rest(now);
@@ -328,11 +322,7 @@ impl Client {
 
     /// Sends a request under its stored name.
     fn resume(&mut self, name: RequestId, request: Request, now: Time) -> Result<(), ClientError> {
-        let mut timeout = self.pace.timeout;
-        if request.command.len() > MAX_COMMAND && timeout < NEVER && self.random.bool() {
-            // The client gives up before all pieces are sent, or even the first.
-            timeout = up_to(&mut self.random, HASTY_TIMEOUT);
-        }
+        let timeout = self.pace.timeout;
         let Process { driver, writes, .. } = &mut self.process;
         let deadline = self.socket.clock.now() + timeout;
         let handle = driver.resume(*writes, (name, request.command[..].into()), deadline)?;

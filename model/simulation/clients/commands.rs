@@ -6,7 +6,8 @@ use fastrand::Rng;
 use synod_machine::batch::{KvCondition, KvOperation};
 use synod_machine::kv::{Bytes, KvCommand};
 use synod_paxos::Answer;
-use synod_paxos::limits::{MAX_COMMAND, MAX_JOINED};
+use synod_paxos::limits::{LARGEST_COMMAND, MAX_COMMAND};
+use synod_paxos::pieces::Piece;
 
 use super::workload::AnyWorkload;
 use crate::model::lab::chaos::verdict::Exchange;
@@ -20,10 +21,10 @@ use crate::model::simulation::random::one_in;
 /// The beginning of a get whose length field claims that the key is huge.
 const FALSE_LENGTH: [u8; 10] = [0, 0xfd, 255, 255, 255, 255, 255, 255, 255, 255];
 
-/// The maximum size of a command that goes in pieces, in bytes.
+/// The maximum size of a large command, in bytes.
 const MAX_LARGE_COMMAND: usize = 100_000;
 
-/// One in this many commands goes in pieces, if any does.
+/// One in this many commands is large, if any is.
 const LARGE_INTERVAL: u32 = 20;
 
 /// The lifetime of a key that nobody touches, so that it is still there when the first faults come.
@@ -43,8 +44,8 @@ pub struct Mix {
     pub has_hostile: bool,
     /// True if some commands are about locks, which expire.
     pub has_locks: bool,
-    /// True if some commands go in pieces.
-    pub has_pieces: bool,
+    /// True if some commands exceed a datagram.
+    pub has_large: bool,
     /// A user's workload, which replaces the puts and gets.
     pub own: Option<AnyWorkload>,
 }
@@ -57,15 +58,15 @@ impl Mix {
 
     /// Returns the mean size of a command, roughly. Half of the commands have a value.
     pub fn mean_size(&self) -> usize {
-        let of_pieces =
-            if self.has_pieces { MAX_LARGE_COMMAND / 2 / LARGE_INTERVAL as usize } else { 0 };
-        self.value / 4 + of_pieces
+        let of_large =
+            if self.has_large { MAX_LARGE_COMMAND / 2 / LARGE_INTERVAL as usize } else { 0 };
+        self.value / 4 + of_large
     }
 
     /// Returns the size of the largest command, in bytes. That of a user's workload is unknown.
     pub fn largest_command(&self) -> usize {
         // A compare-and-set has two values.
-        if self.has_pieces || self.own.is_some() { MAX_LARGE_COMMAND } else { 2 * self.value }
+        if self.has_large || self.own.is_some() { MAX_LARGE_COMMAND } else { 2 * self.value }
     }
 }
 
@@ -87,7 +88,7 @@ impl Commands {
         let mut mix = mix.clone();
         if holder != Holder::Writer {
             mix.value = mix.value.max(INTRUDER_VALUE);
-            mix.has_pieces = false;
+            mix.has_large = false;
         }
         let store = || AnyWorkload::new(StoreWorkload::new(mix.keys).with_values_of(mix.value));
         let workload = mix.own.clone().unwrap_or_else(store);
@@ -111,9 +112,9 @@ impl Commands {
             };
             return KvOperation::encode(&[set]).unwrap_or_default();
         }
-        if self.mix.has_hostile && self.mix.has_pieces && self.client == 0 && number == 1 {
+        if self.mix.has_hostile && self.mix.has_large && self.client == 0 && number == 1 {
             // No state machine takes this, so the client itself must refuse it.
-            return vec![0xff; MAX_JOINED + 1];
+            return vec![0xff; LARGEST_COMMAND + 1];
         }
         if self.mix.has_hostile && one_in(random, 60) {
             return match random.u8(..4) {
@@ -122,10 +123,14 @@ impl Commands {
                 _ => command_that_panics(self.client << 32 | number),
             };
         }
-        if self.mix.has_pieces && one_in(random, LARGE_INTERVAL) {
+        if self.mix.has_large && one_in(random, LARGE_INTERVAL) {
             let words = random.usize(MAX_COMMAND + 8..=MAX_LARGE_COMMAND) as u64 / 8;
             let word = |index: u64| !(self.client << 48 | number << 24 | index);
-            return (0..words).map(word).flat_map(u64::to_be_bytes).collect();
+            let command: Vec<u8> = (0..words).map(word).flat_map(u64::to_be_bytes).collect();
+            if one_in(random, 4) {
+                return Piece::of(&command, (self.client.into(), number), MAX_COMMAND, 1).to_vec();
+            }
+            return command;
         }
         if self.has_quota && random.bool() {
             let key = format!("{TENANT_PREFIX}{number}").into_bytes();

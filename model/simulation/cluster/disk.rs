@@ -8,10 +8,10 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use super::environment::VirtualClock;
-use crate::env::folder::{Filling, Folder, Made, Maker, Medium};
+use crate::env::folder::{Filling, Folder, Made, Maker, Medium, OpenFile};
 use crate::model::simulation::mutants::ShellFault;
 use crate::storage::journal::segment::used;
-use crate::storage::snapshots::{PIECE, PREFIX, is_snapshot, is_temporary};
+use crate::storage::snapshots::{PREFIX, is_snapshot, is_temporary};
 
 /// The size of a sector, in bytes. A disk writes each sector completely or not at all.
 pub const SECTOR: usize = 512;
@@ -198,6 +198,20 @@ impl State {
         {
             clock.pass(self.snapshot_takes * bytes as u32 / 1024);
         }
+    }
+
+    fn read_part(
+        &mut self,
+        name: &str,
+        file: usize,
+        from: u64,
+        most: usize,
+    ) -> io::Result<Vec<u8>> {
+        let all = &self.contents(file)?.cached;
+        let rest = usize::try_from(from).ok().and_then(|from| all.get(from..)).unwrap_or_default();
+        let part = rest.get(..most).unwrap_or(rest).to_vec();
+        self.read_snapshot(name, part.len());
+        Ok(part)
     }
 
     fn named(&self, name: &str) -> io::Result<usize> {
@@ -602,6 +616,29 @@ impl Drop for Scheduled {
     }
 }
 
+#[derive(Debug)]
+struct ReadFile {
+    disk: Disk,
+    name: String,
+    file: usize,
+    length: u64,
+}
+
+impl OpenFile for ReadFile {
+    fn length(&self) -> u64 {
+        self.length
+    }
+
+    fn read_at(&self, from: u64, most: usize) -> io::Result<Vec<u8>> {
+        let state = &mut *locked(&self.disk.state);
+        state.flake(Call::Read, Some(&self.name))?;
+        if state.fault == Some(ShellFault::FetchedRemoved) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        state.read_part(&self.name, self.file, from, most)
+    }
+}
+
 impl Folder for Disk {
     fn names(&self) -> io::Result<Vec<String>> {
         locked(&self.state).flake(Call::Read, None)?;
@@ -631,15 +668,15 @@ impl Folder for Disk {
     fn read_part(&self, name: &str, from: u64, most: usize) -> io::Result<Vec<u8>> {
         let state = &mut *locked(&self.state);
         state.flake(Call::Read, Some(name))?;
-        // Only other leaders and clients read files in pieces of this size.
-        if from > 0 && most as u64 == PIECE && state.fault == Some(ShellFault::FetchedRemoved) {
-            return Err(io::ErrorKind::NotFound.into());
-        }
-        let all = &state.named(name).and_then(|file| state.contents(file))?.cached;
-        let rest = usize::try_from(from).ok().and_then(|from| all.get(from..)).unwrap_or_default();
-        let part = rest.get(..most).unwrap_or(rest).to_vec();
-        state.read_snapshot(name, part.len());
-        Ok(part)
+        let file = state.named(name)?;
+        state.read_part(name, file, from, most)
+    }
+
+    fn open_to_read(&self, name: &str) -> io::Result<Box<dyn OpenFile>> {
+        let length = self.length(name)?;
+        let file = locked(&self.state).named(name)?;
+        let disk = Disk { _held: None, ..self.clone() };
+        Ok(Box::new(ReadFile { disk, name: name.to_owned(), file, length }))
     }
 
     fn make(&mut self, name: &str) -> io::Result<Box<dyn Medium>> {

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
-use synod_paxos::{Instance, Invariants};
+use synod_paxos::{Instance, Invariants, Message};
 
 use super::certificates::SimulatedCertificates;
 use super::environment::VirtualClock;
@@ -24,13 +24,13 @@ use crate::membership::Membership;
 use crate::membership::party::{Party, without_channel};
 use crate::model::simulation::mutants::ShellFault;
 use crate::net::pump::Received;
-use crate::net::quic::{self, Addressee, Packets, Quic, Ticket, Ways};
+use crate::net::quic::{self, Addressee, Class, Packets, Quic, Ways};
 use crate::net::udp::{self, Transport};
 use crate::storage::snapshots::Transfer;
 use crate::wire::datagram::Datagram;
 use crate::wire::keys::{Access, Key, Keyring, Quota};
-use crate::wire::reference::Reference;
-use crate::wire::{Framed, Header, encode_one, open, seal};
+use crate::wire::log::LogMessage;
+use crate::wire::{Frame, Framed, Header, open, seal};
 
 /// The number of a party in a run. A party is either a role of a member, or a client. The members' roles get the first
 /// numbers, in the order of [`ClusterConfig::parties`], and the clients get the numbers after them.
@@ -66,7 +66,7 @@ pub struct Sent {
 
 #[derive(Debug)]
 pub enum Carriage {
-    Network(Addressee, Option<Ticket>),
+    Network(Addressee, Class),
     /// The frame is for the other role of the same member.
     Memory,
 }
@@ -191,8 +191,8 @@ struct Boxes {
     sent: Vec<Sent>,
     /// Frames that have arrived at a client's endpoint, but that the client has not received yet.
     arrived: VecDeque<Datagram>,
-    /// The tickets that a mutant never gives back.
-    kept_tickets: Vec<Ticket>,
+    /// The frame that the last read has taken from there.
+    received: Option<Datagram>,
 }
 
 impl Endpoint {
@@ -319,19 +319,16 @@ impl Endpoint {
     /// Sends a frame to whoever is at this place.
     pub fn send_to(&self, to: Place, frame: &[u8]) {
         let way = address(self.0.topology.socket_of(to)).into();
-        self.keep(Addressee::Role(Party::Client, Ways::from([way])), frame, None);
+        self.keep(Addressee::Role(Party::Client, Ways::from([way])), frame, Class::Plain);
     }
 
-    fn keep(&self, to: Addressee, frame: &[u8], ticket: Option<Ticket>) {
+    fn keep(&self, to: Addressee, frame: &[u8], class: Class) {
         let mut boxes = self.boxes();
-        if self.0.topology.fault == Some(ShellFault::TicketKept) {
-            boxes.kept_tickets.extend(ticket.clone());
-        }
         let place = match &to {
             Addressee::Role(_, ways) => place_of(ways[0]),
             Addressee::Asker(address) => place_of(*address),
         };
-        let by = Carriage::Network(to, ticket);
+        let by = Carriage::Network(to, class);
         boxes.sent.push(Sent { at: self.0.clock.elapsed(), to: place, bytes: frame.to_vec(), by });
     }
 
@@ -340,6 +337,7 @@ impl Endpoint {
         let changed = match self.0.topology.fault {
             Some(ShellFault::ConstantPatience) => without_sync(frame),
             Some(ShellFault::VotesForUnseen) => with_votes_from_the_start(frame),
+            Some(ShellFault::ProbesLost) => without_probes(frame),
             _ => None,
         };
         changed.map_or(frame.into(), Cow::Owned)
@@ -356,9 +354,9 @@ impl Endpoint {
         });
     }
 
-    fn send_of_member(&self, to: Id, frame: &[u8], ticket: Option<Ticket>) -> io::Result<()> {
+    fn send_of_member(&self, to: Id, frame: &[u8], class: Class) -> io::Result<()> {
         if self.0.topology.fault != Some(ShellFault::FailureUntold) || !is_failure(frame) {
-            self.keep(self.addressee(to)?, &self.with_faults(frame), ticket);
+            self.keep(self.addressee(to)?, &self.with_faults(frame), class);
         }
         Ok(())
     }
@@ -421,12 +419,8 @@ impl Transport for Endpoint {
         }
     }
 
-    fn send(&self, to: Id, frame: &[u8]) -> io::Result<()> {
-        self.send_of_member(to, frame, None)
-    }
-
-    fn send_with_ticket(&self, to: Id, frame: &[u8], ticket: Ticket) -> io::Result<()> {
-        self.send_of_member(to, frame, Some(ticket))
+    fn send_as(&self, to: Id, frame: &[u8], class: Class) -> io::Result<()> {
+        self.send_of_member(to, frame, class)
     }
 
     fn round_trip(&self, to: Id) -> Option<Duration> {
@@ -470,7 +464,7 @@ impl Link for Endpoint {
     }
 
     fn send(&self, to: Party, frame: &[u8]) -> io::Result<()> {
-        self.keep(self.role(to)?, frame, None);
+        self.keep(self.role(to)?, frame, Class::Plain);
         Ok(())
     }
 
@@ -488,12 +482,19 @@ impl Link for Endpoint {
 
     /// Returns without waiting, because only the simulator advances the time.
     fn receive(&self, buffer: &mut [u8], _: Instant) -> io::Result<Received> {
-        let Some(Datagram { from, bytes, .. }) = self.boxes().arrived.pop_front() else {
+        let mut boxes = self.boxes();
+        let Some(Datagram { from, bytes, .. }) = boxes.arrived.pop_front() else {
             return Ok(Received::Nothing);
         };
-        let room = buffer.get_mut(..bytes.len()).ok_or(io::ErrorKind::InvalidData)?;
-        room.copy_from_slice(&bytes);
-        Ok(Received::one(bytes.len(), from))
+        let length = bytes.len().min(buffer.len());
+        buffer[..length].copy_from_slice(&bytes[..length]);
+        boxes.received = Some(Datagram::new(from, bytes));
+        Ok(Received::one(length, from))
+    }
+
+    /// A frame with a large command exceeds the buffer.
+    fn admit(&self, _: Received, _: &[u8], frames: &mut Vec<Datagram>) {
+        frames.extend(self.boxes().received.take());
     }
 
     fn addresses(&self, of: Party) -> Ways {
@@ -512,12 +513,49 @@ fn without_sync(frame: &[u8]) -> Option<Vec<u8>> {
     seal(opened.kind, Header { sync: 0, ..opened.header }, frame.to_vec())
 }
 
-/// Lets an acceptor's first reference in this frame begin at instance 0.
+/// Copies a frame of the log, with a change to each message.
+fn changed(frame: &[u8], change: impl Fn(&mut LogMessage)) -> Option<Vec<u8>> {
+    let opened = open(frame).ok()?;
+    let mut copy = Frame::new(opened.header, usize::MAX);
+    for mut message in opened.messages().ok()? {
+        change(&mut message);
+        copy.push(&message).ok()?;
+    }
+    copy.finish()
+}
+
+/// Lets the votes in this frame begin at instance 0.
 fn with_votes_from_the_start(frame: &[u8]) -> Option<Vec<u8>> {
-    let opened = open(frame).ok().filter(|it| matches!(it.header.from, Party::Acceptor(_)))?;
-    let mut votes: Reference = opened.messages().ok()?.into_iter().next()?;
-    votes.instances.start = Instance(0);
-    encode_one(opened.header, &votes).ok()
+    changed(frame, |message| {
+        if let LogMessage::Accepted(votes) = message {
+            votes.instances.start = Instance(0);
+        }
+    })
+}
+
+/// Gives each probe in this frame a number that no cursor knows.
+fn without_probes(frame: &[u8]) -> Option<Vec<u8>> {
+    changed(frame, |message| {
+        if let LogMessage::Probe(probe) = message {
+            probe.number = u8::MAX;
+        }
+    })
+}
+
+/// Returns the messages of the protocol that these frames carry whole.
+pub fn whole_messages_in<'a>(sent: impl IntoIterator<Item = &'a Sent>) -> Vec<Message> {
+    sent.into_iter().flat_map(|sent| whole_messages(&sent.bytes)).collect()
+}
+
+pub fn whole_messages(frame: &[u8]) -> Vec<Message> {
+    let Ok(opened) = open(frame) else { return Vec::new() };
+    let mut messages = opened.messages().unwrap_or_default();
+    for message in opened.messages().unwrap_or_default() {
+        if let LogMessage::Whole(message) = message {
+            messages.push(message);
+        }
+    }
+    messages
 }
 
 pub fn messages_in<'a, M: Framed>(sent: impl IntoIterator<Item = &'a Sent>) -> Vec<M> {

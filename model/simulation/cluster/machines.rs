@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rustc_hash::FxBuildHasher;
 use synod_machine::kv::{KvCommand, KvStore};
-use synod_paxos::limits::{MAX_COMMAND, MAX_JOINED};
+use synod_paxos::limits::{LARGEST_COMMAND, MAX_COMMAND};
 use synod_paxos::machine::AnyView;
 use synod_paxos::{AnyStateMachine, Context, Instance, RestoreError, StateMachine};
 
@@ -333,7 +333,7 @@ impl<const READS_TIME: bool, const VERSION: u32> StateMachine for Fragile<READS_
     }
 
     fn largest_command(&self) -> usize {
-        MAX_JOINED
+        LARGEST_COMMAND
     }
 
     fn snapshot(&self) -> Vec<u8> {

@@ -85,10 +85,10 @@ impl Cluster {
 
     /// Gives a frame to the connections of its sender, whose process may have ended since its turn.
     pub(super) fn send_by_quic(&mut self, place: Place, endpoint: &Endpoint, sent: Sent) {
-        let Carriage::Network(to, ticket) = sent.by else { return };
+        let Carriage::Network(to, class) = sent.by else { return };
         self.with_connections(place, endpoint, |connections, now, output| {
             // To the sender, a frame that is refused is lost.
-            let _ = connections.send(&to, &sent.bytes, ticket, now, output);
+            let _ = connections.send(&to, &sent.bytes, class, now, output);
         });
     }
 

@@ -160,13 +160,13 @@ impl Role {
         me.speaks = protocol;
         services.local_link = Arc::clone(&self.local_link);
         if options.skips_admission {
-            services.admission = None;
+            services.membership.admission = None;
         }
-        if let Some(gossip) = &mut services.gossip {
+        if let Some(gossip) = &mut services.membership.gossip {
             gossip.observer = Some(Box::new((endpoint.clone(), config.clone())));
         }
         let mut desk = None;
-        if let Some(leader) = &mut services.leader {
+        if let Some(leader) = services.role.leader_mut() {
             if fault == Some(ShellFault::PanicsUncompared) {
                 leader.divergence = None;
             }

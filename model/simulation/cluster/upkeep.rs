@@ -5,11 +5,11 @@ use serde::Serialize;
 use synod_base::codec;
 use synod_paxos::{Block, Decree, Message};
 
-use super::endpoint::{Sent, messages_in};
+use super::endpoint::{Sent, whole_messages};
 
 /// Returns how many bytes of a frame are upkeep. Its header counts only if it has nothing else.
 pub(super) fn bytes_in(sent: &Sent) -> usize {
-    let messages: Vec<Message> = messages_in([sent]);
+    let messages: Vec<Message> = whole_messages(&sent.bytes);
     if !messages.is_empty() && messages.iter().all(is_upkeep) {
         return sent.bytes.len();
     }

@@ -15,14 +15,14 @@ use synod_paxos::{
     Record, Rulebook, Rules, Setup, State, Storage, Timer, Vote,
 };
 
-use super::endpoint::{Sent, messages_in};
+use super::endpoint::{Sent, messages_in, whole_messages_in};
 use super::processor::Processor;
 use super::traced::{Cause, TraceLevel, TracedStep};
 use crate::host::actor::HostedActor;
 use crate::membership::party::Party;
 use crate::model::simulation::mutants::ShellFault;
 use crate::model::simulation::repeatable::Repeatable;
-use crate::wire::reference::Reference;
+use crate::wire::log::{LogMessage, Reference};
 
 /// The rules of the protocol, which are chosen when a run begins: the rules of Paxos, or the rules of a mutant.
 #[derive(Clone, Copy, Debug)]
@@ -84,11 +84,21 @@ impl Step {
     }
 
     fn cut_off_in(epoch: u32, steps: Vec<Step>, sent: &[Sent]) -> Vec<Step> {
-        let votes: Vec<Reference> = messages_in(sent);
-        let sent =
-            messages_in(sent).into_iter().map(Message::into_parts).filter(|(of, _)| *of == epoch);
-        let mut sent: Vec<Message> = sent.map(|(_, message)| message).collect();
-        let is_sent = |it: &&Message| matches!(it, Message::Accept(run) | Message::Accepted(run) if votes.contains(&Reference::of(epoch, run)));
+        let mut references = Vec::new();
+        for message in messages_in(sent) {
+            if let LogMessage::Accept(_, reference) | LogMessage::Accepted(reference) = message {
+                references.push(reference);
+            }
+        }
+        let whole = whole_messages_in(sent).into_iter().map(Message::into_parts);
+        let mut sent: Vec<Message> =
+            whole.filter(|(of, _)| *of == epoch).map(|(_, message)| message).collect();
+        let is_sent = |message: &&Message| match message {
+            Message::Accept(batch) | Message::Accepted(batch) => {
+                references.contains(&Reference::of(epoch, batch))
+            }
+            _ => false,
+        };
         sent.extend(steps.iter().flat_map(|step| &step.said).filter(is_sent).cloned());
         let by = steps.first().map(|step| step.by).unwrap_or_default();
         let tried = |step: Step| {

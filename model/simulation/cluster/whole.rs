@@ -7,7 +7,7 @@ use super::Cluster;
 use super::agenda::Due;
 use super::endpoint::{Carriage, Endpoint, Place, Sent};
 use super::environment::Time;
-use crate::net::quic::{Addressee, Ticket};
+use crate::net::quic::{Addressee, Class, Ticket};
 use crate::wire::SMALL_FRAME;
 use crate::wire::datagram::Datagram;
 use crate::wire::keys::Key;
@@ -24,9 +24,12 @@ pub(super) struct WholeFrame {
 
 impl Cluster {
     pub(super) fn send_whole(&mut self, from: Place, endpoint: &Endpoint, sent: Sent, at: Time) {
-        let Sent { to, bytes, by: Carriage::Network(addressee, ticket), .. } = sent else { return };
+        let Sent { to, bytes, by: Carriage::Network(addressee, class), .. } = sent else { return };
         self.count_bytes(from, to, bytes.len());
-        let ticket = ticket.filter(|_| bytes.len() > SMALL_FRAME);
+        let ticket = match class {
+            Class::Watched(ticket) if bytes.len() > SMALL_FRAME => Some(ticket),
+            _ => None,
+        };
         for delay in self.links.delays((self.machine_at(from), self.machine_at(to)), 0) {
             let mut bytes = bytes.clone();
             self.links.corrupt(&mut bytes);

@@ -177,8 +177,8 @@ pub enum Moment {
     Epoch,
     /// A new version has become active in a leader's state machine.
     Activation,
-    /// A leader has sent a piece of a snapshot to another leader.
-    Piece,
+    /// A leader has sent a chunk of a snapshot to another leader.
+    Chunk,
     /// A role has sent a frame of this kind to another member.
     Frame(Kind),
     /// A role has sent a frame of this kind to a client.
@@ -237,10 +237,10 @@ impl Moment {
             Moment::Trim => before.trimmed < after.trimmed,
             Moment::Epoch => before.epoch < after.epoch,
             Moment::Activation => before.version < after.version,
-            Moment::Piece => {
-                let is_piece = |transfer: &Transfer| matches!(transfer, Transfer::Piece { .. });
+            Moment::Chunk => {
+                let is_chunk = |transfer: &Transfer| matches!(transfer, Transfer::Chunk { .. });
                 cluster.is_sending(Kind::Transfer, false)
-                    && messages_in(cluster.sending()).iter().any(is_piece)
+                    && messages_in(cluster.sending()).iter().any(is_chunk)
             }
             Moment::Frame(kind) => cluster.is_sending(kind, false),
             Moment::Answer(kind) => cluster.is_sending(kind, true),

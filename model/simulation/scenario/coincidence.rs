@@ -38,8 +38,7 @@ impl Coincidence {
         match seed % 18 {
             8 if are_three && cluster.has_spares() => Some(Coincidence::MissedEpoch),
             4 if leaders >= 3 => Some(Coincidence::LogOutgrowsMemory),
-            // The checkers do not follow pieces that expire.
-            12 if matches!(cluster.program, Program::Fragile(_)) && !load.mix.has_pieces => {
+            12 if matches!(cluster.program, Program::Fragile(_)) => {
                 Some(Coincidence::ExpiredElection)
             }
             16 if is_near => Some(Coincidence::Surge),

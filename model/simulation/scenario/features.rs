@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use synod_machine::kv::MAX_ENTRY;
-use synod_paxos::Limits;
 
 use super::{Application, Theme};
 use crate::env::buggify::{Buggify, Site};
@@ -16,6 +15,7 @@ use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::machines::{Features, Program};
 use crate::model::simulation::cluster::settings::{SLOW_SYNC, Settings};
 use crate::model::simulation::random::{magnitude, micros, one_in, one_of};
+use crate::storage::journal::segment::segment_for;
 
 /// The time for which most clients wait for an answer while there are faults.
 pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,10 +83,11 @@ pub(super) fn draw(
         }
         None => draw_store(random, theme, cluster, &mut load),
     }
-    if load.mix.has_pieces || application.is_some() {
-        // The checkers do not follow pieces that expire.
-        cluster.limits.lease = Limits::default().lease;
-    }
+    let largest = match application {
+        Some(application) => application.workload.machine().largest_command(),
+        None => load.mix.largest_command(),
+    };
+    cluster.segment = cluster.segment.max(segment_for(largest));
     let mean_size = load.mix.mean_size().max(1) as u64;
     load.pace.commands = load.pace.commands.min(MAX_BYTES / mean_size / load.clients as u64);
     cluster.buggify = draw_rare_branches(random, cluster, &load);
@@ -109,7 +110,6 @@ fn draw_rare_branches(random: &mut Rng, cluster: &Settings, load: &Load) -> Bugg
     let on_disk = cluster.program.features().on_disk;
     let share_of = |site: &Site| match site {
         Site::LostCheckpoints | Site::ShortSnapshotParts if on_disk => share.max(0.4),
-        Site::LostPieces | Site::OnePiece if load.mix.has_pieces => share.max(0.4),
         _ => share,
     };
     Buggify::of(Site::ALL.iter().copied().filter(fits).filter(|site| random.f64() < share_of(site)))
@@ -153,7 +153,7 @@ fn draw_store(random: &mut Rng, theme: Theme, cluster: &mut Settings, load: &mut
         has_hostile: true,
         has_locks: theme == Theme::Clocks || !is_minimal && one_in(random, 3),
         // The other machines refuse such commands.
-        has_pieces: one_in(random, if is_plain || is_minimal { 10 } else { 4 }),
+        has_large: one_in(random, if is_plain || is_minimal { 10 } else { 4 }),
         own: None,
     };
 }

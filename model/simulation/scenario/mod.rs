@@ -194,7 +194,7 @@ impl Scenario {
         let load = &self.load;
         vec![
             ("values over 1,000 bytes", load.mix.value > 1_000),
-            ("commands in pieces", load.mix.has_pieces),
+            ("large commands", load.mix.has_large),
             ("locks that expire", load.mix.has_locks),
             ("clients that give up soon", load.pace.timeout < features::CLIENT_TIMEOUT),
             ("a client that writes all the time", load.probe_pause.is_some()),

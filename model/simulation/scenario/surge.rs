@@ -55,7 +55,7 @@ pub(super) fn draw(random: &mut Rng, cluster: &mut Settings, load: &mut Load) {
 /// Takes out all that is meant to make requests fail or messages repeat, so that only the load can.
 pub(super) fn isolate(cluster: &mut Settings, load: &mut Load) {
     let wastes = |site: &Site| {
-        matches!(site, Site::EarlyAbandonment | Site::HastyRetries | Site::FewProposals)
+        matches!(site, Site::EarlyAbandonment | Site::HastyRetries | Site::HastyFollowers)
     };
     cluster.buggify = Buggify::of(cluster.buggify.sites().filter(|site| !wastes(site)));
     cluster.store_limit = None;

@@ -518,7 +518,7 @@ impl Timeline<'_> {
         self.add(self.now, absence, Fault::Stop(member));
         self.now += absence;
         let offer = Moment::Frame(Kind::Transfer);
-        let moment = one_of(self.random, &[Moment::Piece, offer, offer]);
+        let moment = one_of(self.random, &[Moment::Chunk, offer, offer]);
         self.add_aimed(self.now, REST, Fault::Cut(self.links_of(member, false, true), 100), moment);
         self.now += REST * 9 / 10;
         let planned = Planned::new(self.now, REST, Fault::Cut(self.links_of(0, true, true), 100));

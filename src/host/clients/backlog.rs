@@ -1,8 +1,6 @@
 //! Keeps a primary from getting far ahead of followers whose state machines are slower than its own.
 //!
-//! A **leader** is any replica of the state machine, even a follower. The one that proposes is the **primary**.
-//!
-//! A leader's **backlog** is the commands that it knows to be chosen (committed), and has not applied yet. A new primary
+//! A leader's **backlog** is the commands that it knows to be chosen, and has not applied yet. A new primary
 //! serves only once it has applied its backlog. So if all followers have a long one, a failover is a long outage.
 //!
 //! A follower with a lasting backlog measures how many log entries it applies in [`TARGET`], and reports this **window**
@@ -96,15 +94,10 @@ fn end_with_pending(view: View<'_>) -> Instance {
     view.end().plus(pending as u64)
 }
 
-/// Returns true if the leader that `backlog` describes needs much more than [`TARGET`] to apply the log up to `goal`.
-pub(crate) fn is_far_from(backlog: BacklogReport, goal: Instance) -> bool {
-    goal.0.saturating_sub(backlog.applied.0) > backlog.window.saturating_mul(2)
-}
-
 /// The side of a follower.
 impl Backlog {
     /// Measures this leader's window, reports it to the primary, and forgets old reports of others.
-    pub(crate) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader() else { return };
         self.measure(leader.learner().has_backlog(), view.end(), view.now);
         if !self.followers.is_empty() {
@@ -148,23 +141,23 @@ impl Backlog {
     }
 
     /// Returns true if this leader has lately had a lasting backlog.
-    pub(crate) fn is_slow(&self) -> bool {
+    pub fn is_slow(&self) -> bool {
         self.window.is_some()
     }
 
     /// Returns true if this leader needs much more than [`TARGET`] to catch up. It should then let another leader win an
     /// election.
-    pub(crate) fn is_far_behind(&self, view: View<'_>) -> bool {
+    pub fn is_far_behind(&self, view: View<'_>) -> bool {
         let (Some((window, _)), Some(leader)) = (self.window, view.leader()) else { return false };
         let applied = view.end();
         let goal = leader.learner().backlog_end().max(applied.plus(view.lag.behind(applied)));
-        is_far_from(BacklogReport { applied, window }, goal)
+        BacklogReport { applied, window }.is_far_from(goal)
     }
 }
 
 /// The side of the primary.
 impl Backlog {
-    pub(crate) fn on_report(&mut self, from: Party, report: BacklogReport, view: View<'_>) {
+    pub fn on_report(&mut self, from: Party, report: BacklogReport, view: View<'_>) {
         let Party::Leader(leader) = from else { return };
         if !view.is_primary() {
             return;
@@ -177,7 +170,7 @@ impl Backlog {
     }
 
     /// Returns the log position below which new commands must stay; `None` if enough followers keep up.
-    pub(crate) fn limit(&self, view: View<'_>) -> Option<Instance> {
+    pub fn limit(&self, view: View<'_>) -> Option<Instance> {
         if self.followers.is_empty() {
             return None;
         }
@@ -196,7 +189,7 @@ impl Backlog {
         })
     }
 
-    pub(crate) fn finding(&self, view: View<'_>) -> Option<RoleFinding> {
+    pub fn finding(&self, view: View<'_>) -> Option<RoleFinding> {
         if self.limit(view)? > end_with_pending(view) {
             return None;
         }
@@ -209,7 +202,7 @@ impl Backlog {
         Some(RoleFinding::new(topic::WRITES, "held-back", HealthState::Degraded, words))
     }
 
-    pub(crate) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+    pub fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
         let is_current = |(leader, follower): (&LeaderId, &Follower)| {
             began < follower.heard_at + REPORT_AGE && view.has_role(Party::Leader(*leader))
         };

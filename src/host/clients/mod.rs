@@ -1,8 +1,5 @@
 //! Keeps any one client from overloading a leader or starving the other clients.
 //!
-//! A **leader** is any replica of the state machine, even a follower. The one that proposes is the **primary**. A
-//! **turn** is one iteration of the host's event loop.
-//!
 //! The leader serves requests in the order in which it gets them. So the host limits the requests in flight: those that
 //! the leader has taken and not yet answered. This limit is the **window**. Further requests wait in a queue that
 //! treats all clients alike. To the protocol, the queue looks like a network that delays and loses messages.
@@ -23,6 +20,7 @@ pub mod backlog;
 mod forecast;
 mod quota;
 pub mod repeated_reads;
+pub mod replies;
 mod service_rate;
 mod waiting;
 pub mod wide_clients;
@@ -122,7 +120,7 @@ struct Lane {
     /// but never count as in flight, so the window alone would let any number of them through. `Clients::room` therefore
     /// caps this count too: at `MAX_READS` for reads, and at the maximum number of unanswered commands for commands.
     passed: usize,
-    /// The sender and the first request id of each frame (packet of requests) in this iteration of the event loop. A
+    /// The sender and the first request id of each frame in this turn. A
     /// second frame with the same pair is a resend.
     first_requests: AHashSet<(Id, RequestId)>,
 }
@@ -154,7 +152,7 @@ impl Lane {
     }
 
     /// Returns true if a client's requests, which begin with `first`, may bypass the queue. They may if the queue is
-    /// empty, and they have not already arrived in this iteration of the event loop.
+    /// empty, and they have not already arrived in this turn.
     ///
     /// While a leader stalls, clients resend their requests many times, and each copy would get a reply. So copies go
     /// through the queue, which keeps each request only once.
@@ -235,7 +233,7 @@ impl Clients {
     }
 
     /// Returns how many more reads (if `is_read`) or commands the leader can take now. `passed` is how many requests of
-    /// that kind the leader has already been given in this iteration of the event loop.
+    /// that kind the leader has already been given in this turn.
     fn room(&self, is_read: bool, passed: usize, view: View<'_>) -> Room {
         let lane = self.lane(is_read);
         let max_requests = if is_read {

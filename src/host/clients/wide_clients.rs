@@ -1,4 +1,4 @@
-//! Chooses the size of the frames (packets of messages) that answer a client.
+//! Chooses the size of the frames that answer a client.
 //!
 //! A [wide](Width) frame saves system calls, and takes a stream. Only a connection that has carried one has room for many
 //! streams. So a leader answers in the width that the client used last.
@@ -16,16 +16,16 @@ const MAX_CLIENTS: Limit = Limit::new(16, Site::OneWideClient, 1);
 
 /// The clients that last packed their requests into a wide frame: one that spans several datagrams.
 #[derive(Debug)]
-pub(crate) struct WideClients(BoundedQueue<Id>);
+pub struct WideClients(BoundedQueue<Id>);
 
 impl WideClients {
-    pub(crate) fn new(view: View<'_>) -> Self {
+    pub fn new(view: View<'_>) -> Self {
         WideClients(BoundedQueue::new(view.limit(MAX_CLIENTS)))
     }
 
     /// Records whether a client has packed several requests into a frame that spans several datagrams. If so, its
     /// replies are packed in the same way.
-    pub(crate) fn on_frame(&mut self, client: Id, bytes: usize, requests: usize) {
+    pub fn on_frame(&mut self, client: Id, bytes: usize, requests: usize) {
         self.0.remove(&client);
         // Count only a client that has chosen to pack several requests into more than one datagram. With a single
         // large request, the client had no choice.
@@ -34,11 +34,11 @@ impl WideClients {
         }
     }
 
-    pub(crate) fn width(&self, to: Id) -> Width {
+    pub fn width(&self, to: Id) -> Width {
         if self.0.contains(&to) { Width::Wide } else { Width::Narrow }
     }
 
-    pub(crate) fn invariants(&self) -> Invariants {
+    pub fn invariants(&self) -> Invariants {
         self.0.invariants("too many clients get wide frames")
     }
 }

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
-use synod_paxos::{Invariants, Timer, holds};
+use synod_paxos::{Invariants, holds};
 
 use crate::bounded::BoundedQueue;
 use crate::env::folder::SLOWEST;
@@ -28,6 +28,9 @@ use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::status;
 use crate::wire::Header;
+
+/// An election timeout allows for this many syncs.
+pub const ELECTION_SYNCS: u32 = 4;
 
 /// The number of recent disk syncs that determine the latency.
 const RECENT: usize = 8;
@@ -54,9 +57,6 @@ const SILENCE: Duration = Duration::from_secs(1);
 
 /// The interval at which the estimates of disk latency are recomputed, so that expired measurements drop out.
 const REFRESH: Duration = Duration::from_millis(100);
-
-/// An election timeout is extended by this many times the estimated duration of a disk sync.
-pub const ELECTION_SYNCS: u32 = 4;
 
 /// The durations of disk syncs at this member, and the disk latencies that acceptors have reported.
 #[derive(Clone, Debug)]
@@ -148,7 +148,7 @@ impl Report {
 
 impl DiskLatency {
     /// Updates the estimates of disk latency, and schedules the next measurement. The host calls this after each send.
-    pub(crate) fn update(&mut self, view: View<'_>) {
+    pub fn update(&mut self, view: View<'_>) {
         self.follow(view.membership());
         self.refresh(view.now);
         // Do not measure until this role is admitted to the protocol: before that, nobody waits for its disk.
@@ -168,7 +168,7 @@ impl DiskLatency {
 
     /// Records the disk latency that an acceptor reports in a message header. Ignores the headers of leaders, because
     /// nobody waits for a leader's disk.
-    pub(crate) fn on_header(&mut self, header: &Header, view: View<'_>) {
+    pub fn on_header(&mut self, header: &Header, view: View<'_>) {
         if has_acceptor(view.membership(), header.from) {
             let latency = Duration::from_millis(header.sync.into());
             self.add_report(header.from, latency, view.now);
@@ -177,7 +177,7 @@ impl DiskLatency {
 
     /// Announces to the leaders, at intervals, that this acceptor's disk is slow. Returns false, and sends nothing, unless
     /// this role is an admitted acceptor with a slow disk.
-    pub(crate) fn announce(&mut self, view: View<'_>, out: &mut Outbox) -> bool {
+    pub fn announce(&mut self, view: View<'_>, out: &mut Outbox) -> bool {
         if self.own < SLOW || view.leader().is_some() || !view.is_admitted {
             self.announced_at = None;
         } else if self.announced_at.is_none_or(|at| view.now >= at + REFRESH) {
@@ -189,7 +189,7 @@ impl DiskLatency {
         self.is_announced()
     }
 
-    pub(crate) fn is_announced(&self) -> bool {
+    pub fn is_announced(&self) -> bool {
         self.announced_at.is_some()
     }
 
@@ -230,7 +230,7 @@ impl DiskLatency {
     }
 
     /// Checks that the estimates of disk latency are recent, and agree with the measurements.
-    pub(crate) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+    pub fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
         self.syncs.invariants("too many syncs are remembered")?;
         let are_members = self.reports.keys().all(|peer| view.has_role(*peer));
         holds(are_members, "the disk of a former member counts")?;
@@ -299,7 +299,7 @@ impl DiskLatency {
     }
 
     /// Returns when to make an extra sync that only measures the disk; `None` if the disk is fast.
-    pub(crate) fn next_probe(&self) -> Option<Instant> {
+    pub fn next_probe(&self) -> Option<Instant> {
         self.next_probe
     }
 
@@ -312,19 +312,9 @@ impl DiskLatency {
         }
     }
 
-    /// Returns how much longer `timer` must run to allow for the disk syncs that delay the awaited messages.
-    pub fn extension(&self, timer: Timer, awaits_acceptors: bool) -> Duration {
-        match timer {
-            // Allow for this member's own disk as well as the acceptors': a role receives nothing while it syncs.
-            Timer::Election => self.quorum.max(self.own) * ELECTION_SYNCS,
-            // Extend the resend timer only while the leader waits for acceptors. An idle primary uses this timer to check
-            // on its acceptors. If it checked less often, they would seem silent.
-            Timer::Resend if awaits_acceptors => self.quorum,
-            Timer::Resend | Timer::Heartbeat | Timer::Propose | Timer::Handover => Duration::ZERO,
-            Timer::Retry | Timer::GiveUp | Timer::Idle => Duration::ZERO,
-            Timer::Snapshot | Timer::HandoverTo(_) | Timer::Flush | Timer::Apply => Duration::ZERO,
-            Timer::SendAhead { .. } => Duration::ZERO,
-        }
+    /// Returns the time that the fastest quorum of acceptors needs to save a record.
+    pub fn of_quorum(&self) -> Duration {
+        self.quorum
     }
 }
 
@@ -348,7 +338,7 @@ mod tests {
 
     fn quorum(latency: &mut DiskLatency, now: Instant) -> Duration {
         latency.refresh(now);
-        latency.extension(Timer::Resend, true)
+        latency.of_quorum()
     }
 
     #[test]
@@ -414,11 +404,6 @@ mod tests {
             latency.add_report(acceptor(place), millis(took), now);
             assert_eq!(quorum(&mut latency, now), millis(expected), "{place} {took}");
         }
-        let extensions = [Timer::Election, Timer::Resend, Timer::Heartbeat];
-        assert_eq!(
-            extensions.map(|timer| latency.extension(timer, false)),
-            [800, 0, 0].map(millis)
-        );
     }
 
     #[test]

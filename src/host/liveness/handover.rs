@@ -1,4 +1,4 @@
-//! Lets a primary (Raft's leader) hand over to a follower if its links [lose packets](super::packet_loss), if
+//! Lets a primary hand over to a follower if its links [lose packets](super::packet_loss), if
 //! [nobody can dial it](super::reachability), or if it cannot save its snapshot, and so refuses all writes.
 //!
 //! The log stays in memory until a saved snapshot covers it. So if the log grows too long while a snapshot is being
@@ -32,7 +32,7 @@ pub struct Handover {
 impl Handover {
     /// Asks a follower to take over if the links are bad, or if writes are waiting for the snapshot, and either they have
     /// waited too long or saving it has failed. `has_failed` returns true in the last case.
-    pub(crate) fn poll(
+    pub fn poll(
         &mut self,
         has_bad_links: bool,
         has_failed: impl FnOnce() -> bool,

@@ -1,8 +1,6 @@
 //! Sends messages on behalf of a role whose thread is blocked, so that its peers can tell a slow role from a dead one.
 //!
-//! A **role** is a member's leader or its acceptor. A **leader** runs the state machine, and is follower, candidate or
-//! primary (Raft's leader). A leader is held up by a long command of its state machine, or by reading a snapshot that
-//! somebody fetches. An acceptor is held up by a slow disk. Another thread calls [`KeepAlive::repeat`] at a fixed
+//! A leader is held up by a long command of its state machine. An acceptor is held up by a slow disk. Another thread calls [`KeepAlive::repeat`] at a fixed
 //! interval during that time, which sends the role's last **signs of life** again:
 //!
 //! | role | sign of life | what would happen without it |
@@ -27,9 +25,10 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
-use synod_paxos::{Ballot, Invariants, Message, holds};
+use synod_paxos::{Ballot, Invariants, holds};
 
 use super::time_slice::SLICE;
+use crate::host::events::Said;
 use crate::host::outbox::{Outbox, Parcel, To};
 use crate::host::view::View;
 use crate::membership::party::Party;
@@ -78,11 +77,11 @@ struct Published {
 
 /// What a leader would have told `synod status` a moment ago.
 #[derive(Debug)]
-pub(crate) struct LastStatus {
-    pub(crate) me: Me,
-    pub(crate) status: Status,
-    pub(crate) noticed: Noticed,
-    pub(crate) versions: Option<Versions>,
+pub struct LastStatus {
+    pub me: Me,
+    pub status: Status,
+    pub noticed: Noticed,
+    pub versions: Option<Versions>,
 }
 
 /// The methods that the role's own thread calls.
@@ -92,21 +91,21 @@ impl KeepAlive {
     }
 
     /// Notes that the role begins work that may hold it up.
-    pub(crate) fn begin_work(&self, now: Instant) {
+    pub fn begin_work(&self, now: Instant) {
         let origin = *self.origin.get_or_init(|| now);
         let nanos = now.saturating_duration_since(origin).as_nanos() as u64;
         self.busy_since.store(nanos + 1, Relaxed);
     }
 
-    pub(crate) fn end_work(&self) {
+    pub fn end_work(&self) {
         self.busy_since.store(0, Relaxed);
     }
 
-    pub(crate) fn is_stopping(&self) -> bool {
+    pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Relaxed)
     }
 
-    pub(crate) fn publish_status(&self, status: LastStatus) {
+    pub fn publish_status(&self, status: LastStatus) {
         self.published().status = Some(status);
     }
 }
@@ -213,15 +212,15 @@ impl LastStatus {
 
 /// Picks the signs of life from what a role sends, and withdraws them once they are no longer true.
 #[derive(Debug, Default)]
-pub(crate) struct Signs {
+pub struct Signs {
     /// What the published signs say; `None` if there are none.
     claim: Option<Claim>,
 }
 
 /// What a role tells its peers about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Claim {
-    /// The role is candidate or primary in this epoch (the number of the membership), with this ballot (Raft's term).
+pub enum Claim {
+    /// The role is candidate or primary in this epoch, with this ballot.
     Leads(u32, Ballot),
     /// The role has a backlog or a slow disk, in this epoch.
     IsSlow(u32),
@@ -230,7 +229,7 @@ pub(crate) enum Claim {
 impl Claim {
     /// Returns what the keep-alive may tell peers about this role: that it leads or campaigns, or else that it is slow.
     /// `is_slow` is true if the role reports a backlog or a slow disk.
-    pub(crate) fn of(view: View<'_>, is_slow: bool) -> Option<Claim> {
+    pub fn of(view: View<'_>, is_slow: bool) -> Option<Claim> {
         let epoch = view.membership().epoch.number;
         match view.leader().and_then(|leader| leader.stance().ballot()) {
             Some(ballot) => Some(Claim::Leads(epoch, ballot)),
@@ -243,7 +242,7 @@ impl Signs {
     /// Copies the signs of life from the outbox to the keep-alive, so that it can repeat them. `header` returns the
     /// header of a frame for each peer.
     #[inline]
-    pub(crate) fn update(
+    pub fn update(
         &mut self,
         keep_alive: &KeepAlive,
         claim: Option<Claim>,
@@ -257,9 +256,9 @@ impl Signs {
         match claim {
             Some(Claim::Leads(epoch, own)) => {
                 for (to, message) in &out.messages {
-                    if let (of, Message::Heartbeat { ballot, .. } | Message::Candidacy { ballot }) =
-                        message.parts()
-                        && (of, *ballot) == (epoch, own)
+                    if let (of, Said::Heartbeat(ballot) | Said::Candidacy(ballot)) =
+                        Said::of(message)
+                        && (of, ballot) == (epoch, own)
                     {
                         publish(keep_alive, *to, header(*to), message);
                     }
@@ -280,7 +279,7 @@ impl Signs {
         }
     }
 
-    pub(crate) fn invariants(&self, keep_alive: &KeepAlive, view: View<'_>) -> Invariants {
+    pub fn invariants(&self, keep_alive: &KeepAlive, view: View<'_>) -> Invariants {
         holds(keep_alive.busy_since.load(Relaxed) == 0, "a role is busy between two turns")?;
         let signs = keep_alive.published().signs.len();
         holds(signs == 0 || self.claim.is_some(), "a sign of life is not withdrawn")?;

@@ -27,7 +27,7 @@ const ONE_IN: u64 = 4;
 const REST: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
-pub(crate) struct PacketLoss {
+pub struct PacketLoss {
     /// The counts for each acceptor of another member, at the beginning of this period.
     counts: BTreeMap<Id, Packets>,
     period_ends: Option<Instant>,
@@ -38,7 +38,7 @@ pub(crate) struct PacketLoss {
 impl PacketLoss {
     /// Returns true if this primary should hand over.
     #[inline]
-    pub(crate) fn poll(&mut self, packets: impl Fn(Id) -> Option<Packets>, view: View<'_>) -> bool {
+    pub fn poll(&mut self, packets: impl Fn(Id) -> Option<Packets>, view: View<'_>) -> bool {
         if !view.is_primary() {
             if std::mem::take(&mut self.bad_periods) >= MIN_PERIODS {
                 self.period_ends = Some(view.now + REST);

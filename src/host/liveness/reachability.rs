@@ -14,11 +14,11 @@ const MAX_AGE: Duration = Duration::from_secs(3);
 
 /// What each role of the other members has last said, and when.
 #[derive(Debug, Default)]
-pub(crate) struct Reachability(BTreeMap<Party, (bool, Instant)>);
+pub struct Reachability(BTreeMap<Party, (bool, Instant)>);
 
 impl Reachability {
     /// Records whether a role reaches this one at its address.
-    pub(crate) fn on_report(&mut self, from: Party, is_reached: bool, view: View<'_>) {
+    pub fn on_report(&mut self, from: Party, is_reached: bool, view: View<'_>) {
         self.0.retain(|_, (_, at)| view.now < *at + MAX_AGE);
         let roles = &view.membership().roles;
         let member_of =
@@ -29,7 +29,7 @@ impl Reachability {
     }
 
     #[inline]
-    pub(crate) fn is_unreachable(&self, now: Instant) -> bool {
+    pub fn is_unreachable(&self, now: Instant) -> bool {
         let mut recent = self.0.values().filter(|(_, at)| now < *at + MAX_AGE).peekable();
         recent.peek().is_some() && recent.all(|(is_reached, _)| !is_reached)
     }

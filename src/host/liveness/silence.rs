@@ -1,5 +1,5 @@
 //! Detects acceptors that have stopped answering a leader. The result is logged, shown by `synod status`, and checked
-//! before a change of membership. A **leader** is a Paxos proposer, elected or not. The elected one is the **primary**.
+//! before a change of membership.
 //!
 //! The detector sends nothing. It counts the messages that each acceptor **owes**: an answer to each request of this
 //! leader, and a copy of each heartbeat of the primary, because acceptors forward those. An acceptor is **silent** if
@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use stateright::actor::Id;
 use synod_paxos::{AcceptorId, Invariants, Message, holds};
 
+use crate::host::events::{Heard, Said};
 use crate::host::outbox::Input;
 use crate::host::view::View;
 use crate::membership::Membership;
@@ -23,7 +24,7 @@ const MIN_OWED: u32 = 10;
 const MIN_SILENCE: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(crate) struct Silence {
+pub struct Silence {
     /// The number of the membership from which `acceptors` was built.
     epoch: u32,
     acceptors: Vec<Acceptor>,
@@ -32,9 +33,9 @@ pub(crate) struct Silence {
 }
 
 #[derive(Debug)]
-pub(crate) struct Acceptor {
+pub struct Acceptor {
     party: Party,
-    pub(crate) name: String,
+    pub name: String,
     /// Since when this leader has been waiting for a message from the acceptor; `None` if it expects no message.
     owes_since: Option<Instant>,
     /// The number of messages that this leader has expected from the acceptor since it last heard from the acceptor.
@@ -44,10 +45,10 @@ pub(crate) struct Acceptor {
 
 /// The event that an acceptor has stopped answering, or answers again.
 #[derive(Debug)]
-pub(crate) struct Change {
-    pub(crate) name: String,
+pub struct Change {
+    pub name: String,
     /// How long this leader has been waiting for the acceptor; `None` if the acceptor answers again.
-    pub(crate) silent_for: Option<Duration>,
+    pub silent_for: Option<Duration>,
 }
 
 impl Acceptor {
@@ -57,13 +58,13 @@ impl Acceptor {
     }
 
     /// Returns how long this leader has been waiting for a message from the acceptor.
-    pub(crate) fn owes_for(&self, now: Instant) -> Duration {
+    pub fn owes_for(&self, now: Instant) -> Duration {
         self.owes_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 }
 
 impl Silence {
-    pub(crate) fn new(membership: &Membership) -> Self {
+    pub fn new(membership: &Membership) -> Self {
         let acceptors = membership.acceptors().map(|role| Acceptor {
             party: role.party,
             name: role.name(),
@@ -84,7 +85,7 @@ impl Silence {
     }
 
     /// Records that a message has arrived from `from`. If the sender is an acceptor, stops waiting for it.
-    pub(crate) fn on_answer(&mut self, from: Party) {
+    pub fn on_answer(&mut self, from: Party) {
         if let Some(acceptor) = self.acceptor(from) {
             acceptor.owes_since = None;
             acceptor.owed = 0;
@@ -92,16 +93,16 @@ impl Silence {
     }
 
     #[inline]
-    pub(crate) fn on_input(&mut self, input: &Input<'_>, now: Instant) {
-        if let Input::Message(src, message) = input {
-            self.on_message(Party::of(*src), message.parts().1, now);
+    pub fn on_input(&mut self, input: &Input<'_>, now: Instant) {
+        if let Some((from, heard)) = Heard::of_input(input) {
+            self.on_message(Party::of(from), heard, now);
         }
     }
 
-    fn on_message(&mut self, from: Party, message: &Message, now: Instant) {
+    fn on_message(&mut self, from: Party, heard: Heard, now: Instant) {
         self.on_answer(from);
         // Expect a copy from every acceptor: the primary sends each heartbeat to the acceptors, which forward it.
-        if let (Party::Leader(_), Message::Heartbeat { .. }) = (from, message) {
+        if let (Party::Leader(_), Heard::Heartbeat(_)) = (from, heard) {
             for acceptor in &mut self.acceptors {
                 acceptor.expect_message(now);
             }
@@ -109,18 +110,18 @@ impl Silence {
     }
 
     /// Records which of these outgoing messages an acceptor must answer.
-    pub(crate) fn on_sending(&mut self, messages: &[(Id, Message)], view: View<'_>) {
+    pub fn on_sending(&mut self, messages: &[(Id, Message)], view: View<'_>) {
         if self.epoch != view.membership().epoch.number {
             *self = Silence::new(view.membership());
         }
         for (to, message) in messages {
-            self.on_send(Party::of(*to), message.parts().1, view.now);
+            self.on_send(Party::of(*to), message, view.now);
         }
     }
 
     #[inline]
-    pub(crate) fn on_send(&mut self, to: Party, message: &Message, now: Instant) {
-        if let Message::Prepare { .. } | Message::Accept(_) | Message::Confirm { .. } = message
+    pub fn on_send(&mut self, to: Party, message: &Message, now: Instant) {
+        if let Said::Prepare(..) | Said::Proposals(_) | Said::Poll = Said::of(message).1
             && let Some(acceptor) = self.acceptor(to)
         {
             acceptor.expect_message(now);
@@ -128,7 +129,7 @@ impl Silence {
     }
 
     /// Updates which acceptors count as silent (unresponsive), and returns the changes.
-    pub(crate) fn update(&mut self, now: Instant) -> Vec<Change> {
+    pub fn update(&mut self, now: Instant) -> Vec<Change> {
         let mut changes = Vec::new();
         for acceptor in &mut self.acceptors {
             let owes_for = acceptor.owes_for(now);
@@ -144,7 +145,7 @@ impl Silence {
     }
 
     /// Returns the acceptors that have stopped answering, each with the seconds that this leader has waited for it.
-    pub(crate) fn silent(&self, now: Instant) -> Vec<(AcceptorId, u64)> {
+    pub fn silent(&self, now: Instant) -> Vec<(AcceptorId, u64)> {
         let mut silent = Vec::new();
         for acceptor in self.acceptors.iter().filter(|acceptor| acceptor.is_silent) {
             let id = AcceptorId(acceptor.party.place() as u8);
@@ -154,33 +155,33 @@ impl Silence {
     }
 
     /// Returns the acceptors that may be down: at least half of [`MIN_OWED`] expected messages are missing from each.
-    pub(crate) fn suspects(&self) -> impl Iterator<Item = &Acceptor> {
+    pub fn suspects(&self) -> impl Iterator<Item = &Acceptor> {
         self.acceptors.iter().filter(|acceptor| acceptor.owed >= MIN_OWED / 2)
     }
 
     /// Returns the acceptors for which this leader was already waiting at `time`, and which have sent nothing since.
-    pub(crate) fn owing_since(&self, time: Instant) -> impl Iterator<Item = &Acceptor> {
+    pub fn owing_since(&self, time: Instant) -> impl Iterator<Item = &Acceptor> {
         let owed_then = move |since| since <= time;
         self.acceptors.iter().filter(move |acceptor| acceptor.owes_since.is_some_and(owed_then))
     }
 
-    pub(crate) fn acceptor_count(&self) -> usize {
+    pub fn acceptor_count(&self) -> usize {
         self.acceptors.len()
     }
 
-    pub(crate) fn answering_count(&self) -> usize {
+    pub fn answering_count(&self) -> usize {
         self.acceptors.iter().filter(|acceptor| !acceptor.is_silent).count()
     }
 
-    pub(crate) fn quorum_size(&self) -> usize {
+    pub fn quorum_size(&self) -> usize {
         self.quorum_size
     }
 
-    pub(crate) fn has_quorum(&self) -> bool {
+    pub fn has_quorum(&self) -> bool {
         self.answering_count() >= self.quorum_size
     }
 
-    pub(crate) fn invariants(&self, membership: &Membership) -> Invariants {
+    pub fn invariants(&self, membership: &Membership) -> Invariants {
         let watched = self.acceptors.iter().map(|acceptor| acceptor.party);
         let are_current = watched.eq(membership.acceptors().map(|role| role.party));
         holds(are_current, "other acceptors are watched than the epoch has")
@@ -196,7 +197,7 @@ mod tests {
     use crate::wire::me::Me;
 
     const PREPARE: Message = Message::Prepare { ballot: Ballot::NONE, from: Instance(0), pages: 1 };
-    const HEARTBEAT: Message = Message::Heartbeat { ballot: Ballot::NONE, chosen: Instance(0) };
+    const HEARTBEAT: Heard = Heard::Heartbeat(Instance(0));
 
     fn of_three() -> Silence {
         let cluster = identity_of(&[("n1", true, true), ("n2", true, true), ("n3", true, true)]);
@@ -228,7 +229,7 @@ mod tests {
         let burst = start + Duration::from_secs(60);
         let mut silence = of_three();
         for place in 0..3 {
-            silence.on_message(acceptor(place), &PREPARE, start);
+            silence.on_message(acceptor(place), Heard::Other, start);
             for _ in 0..100 {
                 silence.on_send(acceptor(place), &PREPARE, burst);
             }
@@ -244,13 +245,13 @@ mod tests {
         let start = Instant::now();
         let mut silence = of_three();
         for _ in 0..MIN_OWED {
-            silence.on_message(Party::Leader(LeaderId(0)), &HEARTBEAT, start);
+            silence.on_message(Party::Leader(LeaderId(0)), HEARTBEAT, start);
         }
         let later = start + MIN_SILENCE;
-        silence.on_message(acceptor(0), &HEARTBEAT, later);
+        silence.on_message(acceptor(0), HEARTBEAT, later);
         silence.update(later);
         assert!(!silence.has_quorum(), "two of three are silent");
-        silence.on_message(acceptor(2), &HEARTBEAT, later);
+        silence.on_message(acceptor(2), HEARTBEAT, later);
         silence.update(later);
         assert!(silence.has_quorum());
     }

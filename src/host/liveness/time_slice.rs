@@ -1,4 +1,4 @@
-//! Limits the time that the state machine gets in each **turn** (one iteration of the host's event loop). Otherwise a
+//! Limits the time that the state machine gets in each turn. Otherwise a
 //! slow state machine would keep its member from sending and receiving heartbeats.
 //!
 //! Once this **slice** of time is over, the member begins no further command. It goes on in the next turn, after it has
@@ -50,7 +50,7 @@ struct Account {
 }
 
 impl TimeSlice {
-    pub(crate) fn new(environment: &Environment, keep_alive: Arc<KeepAlive>) -> Self {
+    pub fn new(environment: &Environment, keep_alive: Arc<KeepAlive>) -> Self {
         TimeSlice {
             environment: environment.clone(),
             origin: environment.now(),
@@ -113,7 +113,7 @@ impl TimeSlice {
     /// Renews the slices after a turn that has ended at `now`. Returns true if the turn has used up a slice.
     ///
     /// While the member is shutting down, a used-up slice is not renewed, so no further command delays the shutdown.
-    pub(crate) fn end_turn(&self, now: Instant) -> bool {
+    pub fn end_turn(&self, now: Instant) -> bool {
         let mut has_used_up = false;
         self.began.store(0, Relaxed);
         for account in [&self.applies, &self.queries] {
@@ -129,7 +129,7 @@ impl TimeSlice {
 
     /// Ends the current step. If the step had to stop early, returns how many commands and reads it was allowed before that.
     #[inline]
-    pub(crate) fn end_step(&self) -> Option<Interruption> {
+    pub fn end_step(&self) -> Option<Interruption> {
         let is_interrupted = self.is_interrupted.load(Relaxed);
         if !is_interrupted && !self.is_working.load(Relaxed) {
             return None;

@@ -1,16 +1,13 @@
 //! Detects a state machine that is not deterministic, by comparing [digests](crate::StateMachine::digest) (hashes) of
 //! its state on all replicas.
 //!
-//! Each replica is called a **leader**, even while it only follows. The elected one (Raft's leader) is the **primary**.
-//! A leader's **peers** are the other leaders.
-//!
 //! If more than half of all voting leaders agree on a digest, each leader gets a [`Verdict`], and one with another
 //! digest stops serving. Without such a majority nobody knows which state is right, so all go on serving, and report
 //! the mismatch. A bug in the application's digest thus never stops a majority.
 //!
 //! Two digests can be compared only if they were taken at the same log position. So each **round** goes like this:
 //!
-//! 1. The primary picks the end of its log as the position, and sends its peers all chosen (committed) commands before
+//! 1. The primary picks the end of its log as the position, and sends its peers all chosen commands before
 //!    that position.
 //! 2. It asks the peers for a digest at that position. The request usually arrives before any later command, so even
 //!    under load the peers have not passed the position yet. A peer that has passed it misses the round.
@@ -91,7 +88,7 @@ impl Digests {
     }
 
     /// Handles the primary's request for a digest of the state at the log position `at`.
-    pub(crate) fn on_request(
+    pub fn on_request(
         &mut self,
         at: Instance,
         soundness: Soundness,
@@ -110,17 +107,17 @@ impl Digests {
     }
 
     /// Stores a peer's digest. Then compares the digests, unless this leader must wait for those of other peers.
-    pub(crate) fn on_digest(&mut self, from: Party, digest: MachineDigest, view: View<'_>) {
+    pub fn on_digest(&mut self, from: Party, digest: MachineDigest, view: View<'_>) {
         self.peers.insert(from, digest);
         self.forget_former_members(view);
         self.compare_if_complete(view);
     }
 
-    pub(crate) fn forget_former_members(&mut self, view: View<'_>) {
+    pub fn forget_former_members(&mut self, view: View<'_>) {
         self.peers.retain(|peer, _| view.other_leaders().any(|leader| leader == *peer));
     }
 
-    pub(crate) fn invariants(&self, view: View<'_>) -> Invariants {
+    pub fn invariants(&self, view: View<'_>) -> Invariants {
         let are_members = self.peers.keys().all(|peer| view.has_role(*peer));
         holds(are_members, "the digest of a former member is kept")?;
         let end = view.end();
@@ -132,7 +129,7 @@ impl Digests {
     /// Starts to compute the digest that the primary has requested, if the log has just reached the requested position.
     /// Drops the request if the log has passed that position.
     #[inline]
-    pub(crate) fn after_step(&mut self, view: View<'_>) {
+    pub fn after_step(&mut self, view: View<'_>) {
         let Some(at) = self.wanted else { return };
         let end = view.end();
         if at <= end {
@@ -145,7 +142,7 @@ impl Digests {
 
     /// Does the periodic work: compares digests once their deadline has passed, collects a digest from the background
     /// thread, and lets the primary request digests from its peers.
-    pub(crate) fn poll(&mut self, soundness: Soundness, view: View<'_>, out: &mut Outbox) {
+    pub fn poll(&mut self, soundness: Soundness, view: View<'_>, out: &mut Outbox) {
         // A state that lacks a command after a panic has no vote. Two such leaders would outvote the sound one.
         if !self.is_enabled || !soundness.may_keep(view.end()) {
             return;
@@ -162,12 +159,12 @@ impl Digests {
         }
     }
 
-    pub(crate) fn take_verdict(&mut self) -> Option<Verdict> {
+    pub fn take_verdict(&mut self) -> Option<Verdict> {
         self.verdict.take()
     }
 
     /// Returns the problems to show to the operator: a mismatch of digests, and a failure to compute one.
-    pub(crate) fn findings(&self, soundness: Soundness) -> impl Iterator<Item = RoleFinding> {
+    pub fn findings(&self, soundness: Soundness) -> impl Iterator<Item = RoleFinding> {
         let failure = self.failure.as_ref().map(|why| {
             let words = format!("its state machine gives no digest, so nobody compares it: {why}");
             RoleFinding::new(topic::STATE, "no-digest", HealthState::Degraded, words)

@@ -1,9 +1,6 @@
 //! Takes a replica out of service whose state differs from the others': because a command has panicked on only some of
 //! them, or because a majority has another digest.
 //!
-//! Each replica of the state machine is called a **leader**, even while it only follows. The elected one (Raft's
-//! leader) is the **primary**. A leader's **peers** are the other leaders.
-//!
 //! A command that panics is skipped: it has no effect. That is harmless if it panics everywhere. But a panic may have a
 //! local cause, such as a full disk, and then one replica lacks a command that the others have applied. So leaders send
 //! each other reports of their panics ([`Panics`]).
@@ -41,7 +38,6 @@ use crate::bounded::BoundedQueue;
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::Folder;
 use crate::env::rate_limit::RateLimit;
-use crate::host::clients::backlog::is_far_from;
 use crate::host::outbox::{Input, Outbox, Parcel, TimerOrder};
 use crate::host::view::{Soundness, Verdict, View};
 use crate::membership::party::Party;
@@ -314,7 +310,7 @@ fn parse_line(line: &str) -> Option<(&str, Instance)> {
 impl Divergence {
     /// Checks, when due, whether this leader's state has diverged from its peers'. Then removes from the outbox the
     /// messages that could spread a diverged state. The host calls this before each send.
-    pub(crate) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader() else { return };
         let executor = leader.executor();
         if !view.is_admitted {
@@ -340,7 +336,7 @@ impl Divergence {
     }
 
     /// Takes this leader out of service if a majority has another digest, and back once it has the same.
-    pub(crate) fn on_verdict(&mut self, verdict: Verdict, out: &mut Outbox) {
+    pub fn on_verdict(&mut self, verdict: Verdict, out: &mut Outbox) {
         match self.outvoted_at {
             None if !verdict.agrees => self.outvoted_at = Some(verdict.at),
             Some(at) if verdict.agrees && verdict.at >= at => {
@@ -546,7 +542,7 @@ impl Divergence {
 
     /// Returns the message that tells a peer which commands have panicked here. Returns `None` until this leader is
     /// admitted: after each start, other members must first confirm that its journal is up to date.
-    pub(crate) fn report(&self, view: View<'_>) -> Option<Report> {
+    pub fn report(&self, view: View<'_>) -> Option<Report> {
         if !view.is_admitted {
             return None;
         }
@@ -560,7 +556,7 @@ impl Divergence {
     }
 
     /// Stores a peer's report of its panics, and schedules an immediate comparison with this leader's own.
-    pub(crate) fn hear(&mut self, from: Party, panics: Panics) {
+    pub fn hear(&mut self, from: Party, panics: Panics) {
         self.add_confirmed(panics.finals.iter().copied());
         self.reports.overdue.remove(&from);
         self.reports.latest.insert(from, panics);
@@ -572,12 +568,12 @@ impl Divergence {
     ///
     /// Under load, a peer with a slow state machine is always about a second behind, so it would otherwise miss every
     /// deadline. A peer that is far behind gets no extension, because this leader answers no client while it waits.
-    pub(crate) fn on_backlog(&mut self, from: Party, backlog: BacklogReport, view: View<'_>) {
-        if !is_far_from(backlog, view.end()) {
+    pub fn on_backlog(&mut self, from: Party, backlog: BacklogReport, view: View<'_>) {
+        if !backlog.is_far_from(view.end()) {
             self.reports.overdue.remove(&from);
         }
         for (at, panic) in self.panics.range_mut(backlog.applied..) {
-            if panic.deadline.is_some() && !is_far_from(backlog, *at) {
+            if panic.deadline.is_some() && !backlog.is_far_from(*at) {
                 panic.deadline = Some(view.now + TIMEOUT);
             }
         }
@@ -589,7 +585,7 @@ impl Divergence {
     }
 
     /// Returns whether this leader's state has diverged, may have diverged, or agrees with that of its peers.
-    pub(crate) fn soundness(&self) -> Soundness {
+    pub fn soundness(&self) -> Soundness {
         if let Some(at) = self.diverged_at {
             Soundness::Diverged(at)
         } else if let Some(at) = self.outvoted_at {
@@ -602,7 +598,7 @@ impl Divergence {
     }
 
     /// Returns a finding if a panic is unresolved beyond its deadline.
-    pub(crate) fn finding(&self, view: View<'_>) -> Option<RoleFinding> {
+    pub fn finding(&self, view: View<'_>) -> Option<RoleFinding> {
         let at = self.first_unresolved()?;
         if view.now < self.panics.get(&at)?.deadline? + TIMEOUT {
             return None;
@@ -616,16 +612,16 @@ impl Divergence {
 
     /// Returns when the host must wake up to compare panics with the peers; `None` unless a local panic awaits the
     /// peers' results.
-    pub(crate) fn deadline(&self) -> Option<Instant> {
+    pub fn deadline(&self) -> Option<Instant> {
         if self.first_unresolved().is_some() { self.next_check } else { None }
     }
 
-    pub(crate) fn forget_former_members(&mut self, view: View<'_>) {
+    pub fn forget_former_members(&mut self, view: View<'_>) {
         self.reports.latest.retain(|peer, _| view.has_role(*peer));
         self.reports.overdue.retain(|peer, _| view.has_role(*peer));
     }
 
-    pub(crate) fn invariants(&self, view: View<'_>) -> Invariants {
+    pub fn invariants(&self, view: View<'_>) -> Invariants {
         let mut peers = self.reports.latest.keys().chain(self.reports.overdue.keys());
         holds(peers.all(|peer| view.has_role(*peer)), "the panics of a former member are kept")?;
         let mut overdue = self.reports.overdue.iter();
@@ -675,7 +671,7 @@ impl Divergence {
     /// Returns true if `input` must be dropped because this leader's state differs from its peers'. Such a leader
     /// must not become primary, and accepts no more log entries once its log is full.
     #[inline]
-    pub(crate) fn ignores(&self, input: &Input<'_>, view: View<'_>) -> bool {
+    pub fn ignores(&self, input: &Input<'_>, view: View<'_>) -> bool {
         if !self.differs() {
             return false;
         }
@@ -691,7 +687,7 @@ impl Divergence {
     }
 
     /// Hands over to another leader if this leader is primary, and its state has diverged from its peers'.
-    pub(crate) fn resign(&self, view: View<'_>, out: &mut Outbox) {
+    pub fn resign(&self, view: View<'_>, out: &mut Outbox) {
         if self.differs() && view.is_primary() {
             out.submit(Input::Timer(Timer::Handover));
         }

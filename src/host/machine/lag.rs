@@ -1,13 +1,12 @@
-//! Tracks how far a member's log is behind that of the primary (Raft's leader), and whether the member is still
-//! replaying its log. Here, a **leader** is the part of any member that applies the log, whether it is primary or
-//! follower.
+//! Tracks how far a member's log is behind that of the primary, and whether the member is still
+//! replaying its log.
 //!
 //! A restarted member **replays**: it applies commands again that it had applied before the restart. If such a command
 //! makes the state machine panic again, the host must not report the panic as a new one.
 
 use std::time::{Duration, Instant};
 
-use synod_paxos::{Instance, Message, Stance, leader};
+use synod_paxos::{Instance, Stance, leader};
 
 use crate::env::earlier;
 
@@ -26,17 +25,13 @@ pub struct Lag {
 }
 
 impl Lag {
-    /// Records the end of the primary's log if `message` is a heartbeat.
-    #[inline]
-    pub(crate) fn hear(&mut self, message: &Message) {
-        if let Message::Heartbeat { chosen, .. } = message.parts().1 {
-            self.primary_end = *chosen;
-        }
+    pub fn on_heartbeat(&mut self, primary_end: Instance) {
+        self.primary_end = primary_end;
     }
 
     /// Checks whether `leader` has caught up since its start, and if so, sets the time at which its
     /// replay of old commands counts as finished.
-    pub(crate) fn look(&mut self, leader: &leader::State, now: Instant) {
+    pub fn look(&mut self, leader: &leader::State, now: Instant) {
         let has_caught_up = self.behind(leader.learner().first_unchosen()) == 0;
         let replay_ends = match leader.stance() {
             Stance::Primary(_) if leader.is_current() => Some(now),

@@ -1,8 +1,5 @@
 //! Lets the application that embeds a member read that member's state machine directly.
 //!
-//! The **leader** is the part of a member that holds its state machine, even on a follower. The **primary** is the one
-//! leader that proposes.
-//!
 //! A **reader** is a handle that the application holds. It places an **order** (a request for a read-only view of the
 //! state machine) at the [`Desk`], a queue that the leader's thread empties. Orders that the leader fills together
 //! share one view. No code of a reader runs on the leader's thread, so a slow reader cannot stall the leader.
@@ -21,11 +18,12 @@ use std::time::{Duration, Instant};
 
 use synod_paxos::machine::AnyView;
 use synod_paxos::{
-    AnyStateMachine, Ballot, Command, Instance, Invariants, Message, RequestId, Stance, holds,
+    AnyStateMachine, Ballot, Command, Instance, Invariants, RequestId, Stance, holds,
 };
 
 use crate::env::bell::wake;
 use crate::env::buggify::{Limit, Site};
+use crate::host::events::Said;
 use crate::host::outbox::{Input, Outbox};
 use crate::host::view::{Soundness, View};
 use crate::storage::disk_machine::{OnDisk, Place};
@@ -170,7 +168,7 @@ struct Read {
     /// The application's requests that this ReadIndex round serves: those made before the round began. Later requests
     /// must not be added, because the answer could miss commands that were applied in between.
     orders: Vec<Arc<Order>>,
-    /// The highest ballot (Raft's term) that this member had seen when this read was last submitted. A higher ballot
+    /// The highest ballot that this member had seen when this read was last submitted. A higher ballot
     /// may mean a new primary, so the read is then retried at once.
     seen: Ballot,
     retry_timeout: Duration,
@@ -204,7 +202,7 @@ impl Readers {
         readers
     }
 
-    pub(crate) fn deadline(&self, view: View<'_>) -> Option<Instant> {
+    pub fn deadline(&self, view: View<'_>) -> Option<Instant> {
         let may_read = view.is_admitted && self.read.is_none() && !self.gathered.is_empty();
         if may_read || self.desk.has_orders.load(Ordering::SeqCst) {
             return Some(view.now);
@@ -214,7 +212,7 @@ impl Readers {
 
     /// Collects the application's new read requests. Then starts a ReadIndex round (a "local read") if one is needed,
     /// or retries the running round if it has timed out.
-    pub(crate) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
         if self.desk.has_orders.load(Ordering::SeqCst) {
             self.take_orders();
             if self.sweeps_in == 0 {
@@ -285,12 +283,7 @@ impl Readers {
         self.waiting.retain(|_, orders| !orders.is_empty());
     }
 
-    pub(crate) fn invariants(
-        &self,
-        soundness: Soundness,
-        began: Instant,
-        view: View<'_>,
-    ) -> Invariants {
+    pub fn invariants(&self, soundness: Soundness, began: Instant, view: View<'_>) -> Invariants {
         let are_used = self.waiting.values().all(|orders| !orders.is_empty());
         holds(are_used, "an instance is kept for which no order waits")?;
         let end = applied_end(view);
@@ -321,13 +314,7 @@ impl Readers {
 
     /// Answers each read request for which the state machine is now recent enough, with a read-only view of it. Fails
     /// all requests instead if the state machine has diverged from those of the other members.
-    pub(crate) fn deliver(
-        &mut self,
-        soundness: Soundness,
-        time: Duration,
-        view: View<'_>,
-        out: &Outbox,
-    ) {
+    pub fn deliver(&mut self, soundness: Soundness, time: Duration, view: View<'_>, out: &Outbox) {
         if let Some(read) = self.read.take_if(|read| is_answered(read.id, view, out))
             && !read.orders.is_empty()
         {
@@ -363,7 +350,7 @@ impl Readers {
 /// Returns true if the outbox contains this member's reply to its own ReadIndex request `read_id`.
 fn is_answered(read_id: RequestId, view: View<'_>, out: &Outbox) -> bool {
     out.messages.iter().any(|(to, message)| {
-        *to == view.me.id() && matches!(message, Message::Reply { id, .. } if *id == read_id)
+        *to == view.me.id() && matches!(Said::of(message).1, Said::Reply(id, _) if id == read_id)
     })
 }
 

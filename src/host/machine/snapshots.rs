@@ -7,8 +7,6 @@
 //!
 //! # Terms
 //!
-//! - A **leader** is the role that applies the log, whether it is the primary (Raft's leader) or a follower.
-//! - A **decree** is a log entry, and an **instance** is its position in the log.
 //! - An **increment** is a file with the log entries between two snapshots. If the state is large, most snapshots are
 //!   saved as an increment instead of in full.
 //! - A **history** is a file with the log entries before a change of membership. The change forces a snapshot, and the
@@ -16,11 +14,9 @@
 //! - The **chain** is a running hash of the log, by which the logs of two leaders can be compared. This service keeps
 //!   it up to date, and stores it with each snapshot.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
 use synod_paxos::learner::Learner;
@@ -32,7 +28,6 @@ use crate::env::buggify::Site;
 use crate::env::rate_limit::RateLimit;
 use crate::host::outbox::{Input, Outbox, Parcel};
 use crate::host::stop::Stop;
-use crate::host::underway::Underway;
 use crate::host::view::{Soundness, View};
 use crate::membership::party::Party;
 use crate::status::{Page, Report, differs_in_words, outvoted_in_words};
@@ -42,10 +37,6 @@ use crate::storage::snapshots::{
     Transfer, Trouble,
 };
 
-/// In each turn of the event loop, a leader reads the pieces that others fetch for at most this time, and at most this many.
-const READING_TIME: Duration = Duration::from_millis(2);
-const PIECES_PER_TURN: usize = 64;
-
 /// Writes, fetches and serves the snapshots of one member. The default value has no directory to write to, so its
 /// snapshots never become durable.
 #[derive(Debug, Default)]
@@ -53,8 +44,6 @@ pub struct Snapshots {
     pub snapshotter: Snapshotter,
     /// The running hash of the log, by which the logs of two members can be compared.
     chain: Chain,
-    /// The range of the log that each peer has last requested in order to catch up.
-    asked: BTreeMap<Party, Range<Instance>>,
     /// A snapshot that was fetched from a peer and handed to the protocol. The next call of `poll` checks whether the
     /// protocol has installed it.
     fetched: Option<Stored>,
@@ -78,10 +67,6 @@ impl Snapshots {
         Snapshots { snapshotter: snapshotter.after(last), chain, ..Snapshots::default() }
     }
 
-    pub fn deadline(&self, now: Instant) -> Option<Instant> {
-        if self.snapshotter.owes_pieces() { Some(now) } else { self.snapshotter.deadline() }
-    }
-
     /// Returns the snapshot task that is currently failing, if any, such as a write or a fetch.
     pub fn trouble(&self) -> Option<&Trouble> {
         self.snapshotter.trouble()
@@ -93,8 +78,6 @@ impl Snapshots {
     }
 
     pub fn invariants(&self, view: View<'_>) -> Invariants {
-        let are_members = self.asked.keys().all(|peer| view.has_role(*peer));
-        holds(are_members, "the request of a former member for decrees is kept")?;
         let is_passed_on = self.fetched.is_none() && self.replaced.is_none();
         holds(is_passed_on, "a snapshot that is done with stays in memory")?;
         let saving = view.leader().and_then(|leader| leader.snapshots().saving());
@@ -102,26 +85,6 @@ impl Snapshots {
         holds(is_written, "the leader waits for a snapshot that nobody writes")?;
         self.snapshotter.invariants()?;
         self.chain.invariants(view.end())
-    }
-
-    pub fn forget_former_members(&mut self, view: View<'_>) {
-        self.asked.retain(|peer, _| view.has_role(*peer));
-    }
-
-    #[inline]
-    pub fn hear(&mut self, from: Id, message: &Message, view: View<'_>) {
-        if let Message::CatchUp { from: first, until } = message.parts().1
-            && view.has_role(Party::of(from))
-        {
-            self.on_asked(Party::of(from), *first..*until);
-        }
-    }
-
-    /// Remembers which range of the log a peer needs in order to catch up. If that range is already trimmed, the
-    /// protocol answers with a snapshot. [`route`](Self::route) then uses the remembered range to send the entries from
-    /// disk instead, if they are still there.
-    pub fn on_asked(&mut self, peer: Party, range: Range<Instance>) {
-        self.asked.insert(peer, range);
     }
 
     /// Makes progress on writing and fetching snapshots. This may put an input for the protocol into `out`. If so, the
@@ -219,7 +182,7 @@ impl Snapshots {
         out.submit(Input::Timer(Timer::Snapshot));
     }
 
-    /// Requests the next pieces of the snapshot that is being fetched from a peer, if any. Once the snapshot is
+    /// Goes on with the snapshot that is being fetched from a peer, if any. Once the snapshot is
     /// complete, hands it to the protocol as if it had arrived in one message.
     fn fetch(&mut self, view: View<'_>, out: &mut Outbox) -> Result<(), Stop> {
         match self.snapshotter.next_question(view.end()) {
@@ -283,14 +246,19 @@ impl Snapshots {
     /// message.
     ///
     /// The protocol sends a snapshot to a peer that has requested trimmed log entries. If these entries are still on
-    /// disk, the peer gets them instead. Otherwise the peer is offered a snapshot file, to fetch in pieces.
-    pub fn route(&mut self, view: View<'_>, out: &mut Outbox) {
+    /// disk, the peer gets them instead. Otherwise the peer is offered a snapshot file, to fetch.
+    pub fn route(
+        &mut self,
+        wanted_by: impl Fn(Id) -> Option<Range<Instance>>,
+        view: View<'_>,
+        out: &mut Outbox,
+    ) {
         let is_snapshot =
             |(_, message): &mut (Id, Message)| matches!(message.parts().1, Message::Snapshot(_));
         let snapshots: Vec<(Id, Message)> = out.messages.extract_if(.., is_snapshot).collect();
         for (to, message) in snapshots {
             let (epoch, Message::Snapshot(snapshot)) = message.parts() else { continue };
-            let asked = self.asked.get(&Party::of(to)).cloned().unwrap_or_default();
+            let asked = wanted_by(to).unwrap_or_default();
             let on_disk = self.snapshotter.decrees(asked.start);
             if let Some(decrees) = self.ok_or_warn(on_disk, view).flatten() {
                 let max_bytes = view.setup.map_or(PAGE, |setup| setup.limits.resend);
@@ -325,17 +293,15 @@ impl Snapshots {
         Some(Report::Digest(at, self.chain.at(at, log)))
     }
 
-    /// Handles a message about the transfer of a snapshot file, from a peer or from a client that makes a backup.
+    /// Handles a client's wish for a backup, or a message about a file that another leader has.
     pub fn on_transfer(
         &mut self,
         from: Id,
         transfer: Transfer,
         state: Soundness,
-        underway: &Underway,
         view: View<'_>,
         out: &mut Outbox,
     ) {
-        let may_give = view.is_admitted && !state.differs();
         // An outvoted leader still fetches, because the state of another leader mends it.
         let may_fetch = view.is_admitted && state.diverged_at().is_none();
         match (Party::of(from), transfer) {
@@ -356,34 +322,12 @@ impl Snapshots {
                     out.send(from, Parcel::Transfer(answer));
                 }
             }
-            (Party::Client | Party::Leader(_), Transfer::Ask { .. }) if !may_give => {}
             (Party::Leader(_), _) if !may_fetch => {}
-            (Party::Client | Party::Leader(_), Transfer::Ask { until, at, pieces }) => {
-                let is_under_way = |at| underway.has_piece(from, until, at);
-                match self.snapshotter.on_ask(from, until, (at, pieces), is_under_way) {
-                    Ok(Some(gone)) => out.send(from, Parcel::Transfer(gone)),
-                    Ok(None) => {}
-                    Err(too_many) => out.reject(Party::Client, &too_many),
-                }
-            }
             (Party::Leader(_), transfer) => {
                 let heard = self.snapshotter.hear(from, transfer, view.end());
                 self.ok_or_warn(heard, view);
             }
             (sender, transfer) => out.reject(sender, &transfer),
-        }
-    }
-
-    /// Sends some of the pieces that others have asked for. The rest wait for the next turns.
-    pub fn send_pieces(&mut self, view: View<'_>, out: &mut Outbox) {
-        let end = view.environment.now() + READING_TIME;
-        for _ in 0..PIECES_PER_TURN {
-            if let Some((to, piece)) = self.snapshotter.next_piece() {
-                out.send(to, Parcel::Transfer(piece));
-            }
-            if !self.snapshotter.owes_pieces() || view.environment.now() >= end {
-                return;
-            }
         }
     }
 

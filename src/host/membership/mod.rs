@@ -8,3 +8,59 @@
 pub mod admission;
 pub mod gossip;
 pub mod handshake;
+
+use std::time::Instant;
+
+use synod_paxos::Invariants;
+
+use self::admission::Admission;
+use self::gossip::Gossip;
+use super::view::View;
+use crate::env::earlier;
+use crate::status::{HealthState, RoleFinding, topic};
+use crate::wire::Header;
+
+/// Both are `None` without a data directory. The role then takes part at once, and the members never change.
+#[derive(Debug, Default)]
+pub struct MembershipServices {
+    pub admission: Option<Admission>,
+    pub gossip: Option<Gossip>,
+}
+
+impl MembershipServices {
+    pub(super) fn deadline(&self, view: View<'_>) -> Option<Instant> {
+        let admission = self.admission.as_ref().and_then(|admission| admission.deadline(view));
+        earlier(admission, self.gossip.as_ref().map(Gossip::deadline))
+    }
+
+    /// Returns false if the sender of this header has lost its journal, or runs from an older copy.
+    pub(super) fn trusts(&mut self, header: &Header, view: View<'_>) -> bool {
+        self.admission.as_mut().is_none_or(|admission| admission.trusts(header, view))
+    }
+
+    /// Returns whom this role waits for before it takes part: peers, or an operator.
+    pub(super) fn waits_for(&self, view: View<'_>) -> Vec<String> {
+        if let Some(gossip) = &self.gossip
+            && view.me.since.is_none()
+        {
+            let invitation = gossip.invitation(view);
+            return vec![format!("an operator, as its disk is new and needs {invitation}")];
+        }
+        self.admission.as_ref().map(Admission::waits_for).unwrap_or_default()
+    }
+
+    pub(super) fn finding(&self, view: View<'_>) -> Option<RoleFinding> {
+        if view.is_admitted || view.is_spare() {
+            return None;
+        }
+        let words = format!("waits for {}", self.waits_for(view).join(", "));
+        Some(RoleFinding::new(topic::WAITS, "admission", HealthState::Degraded, words))
+    }
+
+    pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+        if let Some(admission) = &self.admission {
+            admission.invariants(began, view)?;
+        }
+        self.gossip.as_ref().map_or(Ok(()), |gossip| gossip.invariants(began, view))
+    }
+}

@@ -2,8 +2,7 @@
 //!
 //! The leader and the acceptor are the member's two **roles**. Messages are addressed by a role's id, and after a
 //! change of membership the same id may belong to a role of another process. So messages bypass the network only while
-//! both roles are in the same **epoch** (the number of the membership), and both are **admitted**: their peers have
-//! confirmed that their disks are up to date.
+//! both roles are in the same epoch, and both are admitted.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -50,7 +49,7 @@ impl Neighbour {
     }
 
     /// Publishes the id and the epoch of this role to the member's other role.
-    pub(crate) fn publish_identity(&self, view: View<'_>) {
+    pub fn publish_identity(&self, view: View<'_>) {
         let own = if view.is_admitted { identity(view.me.party(), view) } else { 0 };
         if self.own.load(Ordering::Relaxed) != own {
             self.own.store(own, Ordering::Relaxed);
@@ -59,15 +58,15 @@ impl Neighbour {
 
     /// Returns true if `id` belongs to this member's other role: to the acceptor if the caller is the leader, or the
     /// reverse.
-    pub(crate) fn is(&self, id: Id, view: View<'_>) -> bool {
+    pub fn is(&self, id: Id, view: View<'_>) -> bool {
         self.other.load(Ordering::Relaxed) == identity(Party::of(id), view)
     }
 
-    pub(crate) fn push(&mut self, frame: Vec<u8>) {
+    pub fn push(&mut self, frame: Vec<u8>) {
         self.frames.push(Datagram::new(NOWHERE, frame));
     }
 
-    pub(crate) fn take_frames(&mut self, frames: &mut Vec<Datagram>) {
+    pub fn take_frames(&mut self, frames: &mut Vec<Datagram>) {
         frames.append(&mut self.frames);
     }
 }

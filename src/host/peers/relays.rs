@@ -1,6 +1,6 @@
 //! Keeps a follower from asking other followers to relay its reads while the primary is merely slow.
 //!
-//! To serve a [local read](synod_paxos::leader::local_reads), a follower asks the primary (Raft's leader) for the end
+//! To serve a [local read](synod_paxos::leader::local_reads), a follower asks the primary for the end
 //! of the log, as in Raft's ReadIndex. If the client repeats the read, the follower may be cut off from the primary. So
 //! it also asks all other followers to **relay** the question, and each of them asks the primary. If the primary is
 //! only overloaded, these requests multiply its work.
@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use stateright::actor::Id;
 use synod_paxos::{Message, Stance};
 
+use crate::host::events::{Heard, Said};
 use crate::host::outbox::Outbox;
 use crate::host::view::View;
 use crate::membership::party::Party;
@@ -34,9 +35,9 @@ pub struct Relays {
 
 impl Relays {
     #[inline]
-    pub(crate) fn hear(&mut self, from: Id, message: &Message, view: View<'_>) {
+    pub fn hear(&mut self, from: Id, message: &Message, view: View<'_>) {
         if self.is_overdue
-            && let Message::Reply { .. } = message.parts().1
+            && Heard::of(message) == Heard::ReadIndex
             && let Some(&Stance::Follower(Some(primary))) = view.leader().map(|it| it.stance())
             && Party::of(from) == Party::Leader(primary)
         {
@@ -50,7 +51,7 @@ impl Relays {
 
     /// Drops the requests for a relay from the outbox, if the primary has just proved to be slow.
     #[inline]
-    pub(crate) fn route(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub fn route(&mut self, view: View<'_>, out: &mut Outbox) {
         if view.is_primary() || !out.messages.iter().any(|(_, message)| asks_for_relay(message)) {
             return;
         }
@@ -62,5 +63,5 @@ impl Relays {
 }
 
 fn asks_for_relay(message: &Message) -> bool {
-    matches!(message.parts().1, Message::Request(read) if read.view().is_relayed_read())
+    Said::of(message).1 == Said::RelayedRead
 }

@@ -2,7 +2,7 @@
 //!
 //! While a role (the member's leader or acceptor) syncs its journal to disk, it neither sends nor receives. Normally a
 //! sync is shorter than the election timeout, so followers do not notice the pause. With longer syncs, they would
-//! depose a healthy primary (Raft's leader). To prevent that, they [extend their timeouts](DiskLatency::extension),
+//! depose a healthy primary. To prevent that, they [extend their timeouts](DiskLatency::extension),
 //! which also delays failover.
 
 use std::time::{Duration, Instant};

@@ -5,13 +5,15 @@
 //! role hangs, and can reveal the hang.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use stateright::actor::Id;
-use synod_paxos::{Ballot, Instance, Invariants, Message, Refusal, holds};
+use synod_paxos::{Ballot, Instance, Invariants, Message, holds};
 
 use crate::env::histogram::Histogram;
+use crate::host::events::Said;
 use crate::host::outbox::Tally;
 use crate::host::view::View;
 use crate::membership::party::Party;
@@ -110,22 +112,19 @@ impl Meter {
     /// latency if the message proposes a new batch.
     #[inline]
     pub(super) fn send(&mut self, to: Id, message: &Message, now: Instant) {
-        match message {
-            Message::Reply { id, .. } if id.is_read() => self.totals.reads += 1,
-            Message::Reply { .. } => self.answered += u64::from(Party::of(to) == Party::Client),
-            Message::Refused { id, reason: Refusal::Overloaded } => {
-                self.overloaded += u64::from(!id.is_read());
-            }
-            Message::Prepare { ballot, from, .. } if *ballot != self.ballot => {
-                self.ballot = *ballot;
-                self.proposed = *from;
+        match Said::of(message).1 {
+            Said::Reply(id, _) if id.is_read() => self.totals.reads += 1,
+            Said::Reply(..) => self.answered += u64::from(Party::of(to) == Party::Client),
+            Said::Overloaded(id) => self.overloaded += u64::from(!id.is_read()),
+            Said::Prepare(ballot, from) if ballot != self.ballot => {
+                self.ballot = ballot;
+                self.proposed = from;
                 self.totals.campaigns += 1;
                 self.open.clear();
             }
-            Message::Accept(batch) if batch.first >= self.proposed => {
-                self.proposed = batch.end();
-                let commands = batch.decrees.len() as u64;
-                self.open.push_back(OpenBatch { end: batch.end(), commands, proposed_at: now });
+            Said::Proposals(Range { start, end }) if start >= self.proposed => {
+                self.proposed = end;
+                self.open.push_back(OpenBatch { end, commands: end.0 - start.0, proposed_at: now });
             }
             _ => {}
         }

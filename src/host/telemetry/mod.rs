@@ -1,7 +1,4 @@
 //! Observes one role of a member, for the log, `synod status` and the metrics. It never influences the protocol.
-//!
-//! A **role** is a leader or an acceptor. A **leader** has a replica of the state machine, and need not be the elected
-//! one (the primary). An **acceptor** votes on log entries.
 
 mod disk_watch;
 mod drops;
@@ -24,6 +21,7 @@ use self::meter::{LastReading, Meter, Reading};
 use self::monitor::Monitor;
 use self::progress::{Progress, Signs};
 use self::state_size::StateSize;
+use super::events::Heard;
 use super::liveness::disk_latency::DiskLatency;
 use super::liveness::silence::{Change, Silence};
 use super::outbox::{Input, Tally};
@@ -51,7 +49,7 @@ pub struct Telemetry {
     findings: Vec<RoleFinding>,
     finding_log: FindingLog,
     checks_at: Instant,
-    /// The state machine's total number of panics after the last iteration of the event loop.
+    /// The state machine's total number of panics after the last turn.
     panics: u64,
     warnings: RateLimit,
     /// The slot from which another thread reads the values of the metrics; `None` if metrics are not served.
@@ -82,7 +80,7 @@ impl Telemetry {
     pub(super) fn on_input(&mut self, input: &Input<'_>, silence: &Silence, view: View<'_>) {
         match input {
             Input::Message(src, message) => {
-                self.monitor.on_message(Party::of(*src), message.parts().1, view.now)
+                self.monitor.on_message(Party::of(*src), Heard::of(message), view.now)
             }
             Input::Timer(Timer::Resend) => self.monitor.on_resend(silence, view.now),
             _ => {}
@@ -92,7 +90,7 @@ impl Telemetry {
     pub(super) fn on_sending(&mut self, messages: &[(Id, Message)], view: View<'_>) {
         self.monitor.follow(view.membership());
         for (to, message) in messages {
-            self.meter.send(*to, message.parts().1, view.now);
+            self.meter.send(*to, message, view.now);
         }
     }
 
@@ -103,7 +101,7 @@ impl Telemetry {
         }
     }
 
-    /// Logs what has changed for a leader in this iteration of the event loop. `replays` is true if the leader may
+    /// Logs what has changed for a leader in this turn. `replays` is true if the leader may
     /// still be replaying its log after a restart.
     pub(super) fn end_turn_of_leader(
         &mut self,

@@ -1,15 +1,13 @@
 //! Logs what a leader notices about its cluster: elections, silent acceptors, a lost quorum, and catching up. While
 //! nothing unusual happens, it logs nothing.
-//!
-//! A **leader** is a replica of the state machine, and is follower, candidate or **primary** (Raft's leader). The
-//! **acceptors** vote in elections and on log entries. A **ballot** is like a Raft term.
 
 use std::time::Instant;
 
 use synod_paxos::leader::State;
-use synod_paxos::{Ballot, Instance, Invariants, LeaderId, Message, Stance, holds};
+use synod_paxos::{Ballot, Instance, Invariants, LeaderId, Stance, holds};
 
 use crate::env::rate_limit::RateLimit;
+use crate::host::events::Heard;
 use crate::host::liveness::silence::{Change, Silence};
 use crate::membership::Membership;
 use crate::membership::names::Names;
@@ -96,10 +94,10 @@ impl Monitor {
         holds(is_current, "the reported quorum is not that of the acceptors")
     }
 
-    pub(super) fn on_message(&mut self, from: Party, message: &Message, now: Instant) {
-        match (from, message) {
-            (Party::Leader(former), Message::Handover { .. }) => self.handed_over = Some(former),
-            (_, Message::Heartbeat { .. }) => {
+    pub(super) fn on_message(&mut self, from: Party, heard: Heard, now: Instant) {
+        match (from, heard) {
+            (Party::Leader(former), Heard::Handover) => self.handed_over = Some(former),
+            (_, Heard::Heartbeat(_)) => {
                 self.primary_heard = Some(now);
                 self.handed_over = None;
                 self.is_new_epoch = false;
@@ -269,7 +267,7 @@ fn suspects_in_words(silence: &Silence) -> String {
 mod tests {
     use std::time::Duration;
 
-    use synod_paxos::AcceptorId;
+    use synod_paxos::{AcceptorId, Message};
 
     use super::*;
     use crate::fixtures::common::identity_of;
@@ -325,13 +323,13 @@ mod tests {
         let mut monitor = Monitor::new(&me());
         let from = Party::Leader(LeaderId(0));
         assert_eq!(monitor.why_candidate(start), "no primary has been heard");
-        let heartbeat = Message::Heartbeat { ballot: Ballot::NONE, chosen: Instance(0) };
-        monitor.on_message(from, &heartbeat, start);
+        let heartbeat = Heard::Heartbeat(Instance(0));
+        monitor.on_message(from, heartbeat, start);
         let later = start + Duration::from_millis(200);
         assert_eq!(monitor.why_candidate(later), "no primary has been heard for 0.2 s");
-        monitor.on_message(from, &Message::Handover { ballot: Ballot::NONE }, later);
+        monitor.on_message(from, Heard::Handover, later);
         assert_eq!(monitor.why_candidate(later), "n1 has handed over");
-        monitor.on_message(from, &heartbeat, later);
+        monitor.on_message(from, heartbeat, later);
         assert_eq!(monitor.why_candidate(later), "no primary has been heard for 0.0 s");
     }
 }

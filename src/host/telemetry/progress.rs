@@ -1,9 +1,8 @@
 //! Detects that a role is stuck, and reports that to the operator as a **finding**: a health problem that appears in
 //! the log, the status and the metrics.
 //!
-//! A **role** is an acceptor, which votes, or a leader, which has a replica of the state machine. The elected leader is
-//! the **primary**. A role is stuck if it hears no primary, or if it is behind and does not catch up. A primary is
-//! stuck if none of its proposals is chosen (committed), or if it refuses all writes.
+//! A role is stuck if it hears no primary, or if it is behind and does not catch up. A primary is
+//! stuck if none of its proposals is chosen, or if it refuses all writes.
 //!
 //! Each check watches a symptom, such as a log that does not grow, so it also detects causes that nobody has thought
 //! of. The checks look for known causes only to choose the advice in the message.
@@ -61,7 +60,7 @@ pub(super) struct Progress {
     catch_up: CatchUp,
     /// The end of the log at the previous check.
     end: Instance,
-    /// The period in which this leader has had proposals in flight, and none was chosen (committed).
+    /// The period in which this leader has had proposals in flight, and none was chosen.
     undecided: Streak,
     /// The period in which this primary has refused writes, and has completed none.
     refusing: Streak,

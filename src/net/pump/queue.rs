@@ -17,7 +17,7 @@ pub(super) fn has_room(datagrams: usize, bytes: usize) -> bool {
     datagrams < BATCH && bytes <= BATCH_BYTES - MAX_DATAGRAM
 }
 
-/// The maximum size of all datagrams in a queue, in bytes, which is enough for eight full turns.
+/// The maximum size of all frames behind the first in a queue, in bytes, which is enough for eight full turns.
 const QUEUE_BYTES: usize = 8 * BATCH_BYTES;
 
 /// The datagrams that wait for the actor, with limits on their number and their total size. Each address has a
@@ -32,7 +32,7 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub(crate) fn new(most: usize) -> Self {
-        let others = Amount { items: most.saturating_sub(1), bytes: QUEUE_BYTES - MAX_DATAGRAM };
+        let others = Amount { items: most.saturating_sub(1), bytes: QUEUE_BYTES };
         Queue { first: None, others: VecDeque::new(), shares: Shares::new(others) }
     }
 
@@ -107,7 +107,7 @@ mod tests {
             [1, 0, 2, 1].map(|bytes| small.push(datagram(bytes))),
             [true, true, true, false]
         );
-        let (mut large, quarter) = (Queue::new(9), (QUEUE_BYTES - MAX_DATAGRAM) / 4);
+        let (mut large, quarter) = (Queue::new(9), QUEUE_BYTES / 4);
         assert!(
             large.push(datagram(MAX_DATAGRAM)) && (0..4).all(|_| large.push(datagram(quarter)))
         );

@@ -12,6 +12,7 @@ use quinn_proto::{
 };
 use synod_paxos::limits::MAX_DATAGRAM;
 
+use super::congestion;
 use super::crypto::Identities;
 use super::ids::{ConnectionIds, ResetKey};
 use crate::wire::keys::{Access, Key, Keyring};
@@ -101,7 +102,7 @@ impl Settings {
         discovery.upper_bound(self.packet_size() as u16).interval(Duration::from_secs(60));
         let mut config = TransportConfig::default();
         config
-            .congestion_controller_factory(Arc::new(cubic))
+            .congestion_controller_factory(Arc::new(congestion::Config(Arc::new(cubic))))
             .initial_mtu(first_size as u16)
             // quinn falls back to this size if only larger packets get lost, and tries these again after a minute.
             .min_mtu(MIN_PACKET as u16)
@@ -110,7 +111,7 @@ impl Settings {
             .max_idle_timeout(Some(VarInt::from_u32(IDLE_TIMEOUT.as_millis() as u32).into()))
             .max_concurrent_bidi_streams(0_u32.into())
             .max_concurrent_uni_streams(NARROW_STREAMS.into())
-            .stream_receive_window((MAX_DATAGRAM as u32).into())
+            .stream_receive_window(WIDE_WINDOW.into())
             .receive_window(NARROW_WINDOW.into())
             .send_window(NARROW_WINDOW.into())
             .datagram_send_buffer_size(DATAGRAM_BUFFER)

@@ -1,7 +1,8 @@
 //! One QUIC connection: the key of its peer, its limits, and whether the peer still acknowledges anything.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -10,9 +11,10 @@ use synod_paxos::Invariants;
 
 use super::Output;
 use super::acknowledgements::{Acknowledge, NewPackets, Progress};
-use super::config::{IDLE_TIMEOUT, INITIAL_ROUND_TRIP, NARROW_WINDOW, WIDE_STREAMS, WIDE_WINDOW};
+use super::arriving::Allowance;
+use super::config::{IDLE_TIMEOUT, INITIAL_ROUND_TRIP, WIDE_STREAMS, WIDE_WINDOW};
 use super::crypto::Identities;
-use super::queue::SendQueue;
+use super::queue::{MAX_WAIT, SendQueue};
 use super::streams::{Streams, holds_datagrams};
 use crate::env::earlier;
 use crate::wire::keys::Key;
@@ -129,6 +131,11 @@ impl Connection {
         self.streams.is_sending()
     }
 
+    /// Returns true while a frame with a large command is arriving, and has not stalled.
+    pub(super) fn has_large_arrival(&self, now: Instant) -> bool {
+        self.streams.has_large_arrival() && now < self.heard_at + MAX_WAIT
+    }
+
     /// Returns true if the peer has acknowledged nothing for this time and some round trips, although it should have.
     pub(super) fn is_silent(&self, timeout: Duration, now: Instant) -> bool {
         self.unacknowledged_since.is_some_and(|since| {
@@ -161,10 +168,6 @@ impl Connection {
         self.quic.set_max_concurrent_streams(Dir::Uni, WIDE_STREAMS.into());
     }
 
-    fn max_incomplete_bytes(&self) -> usize {
-        2 * if self.is_wide { WIDE_WINDOW } else { NARROW_WINDOW } as usize
-    }
-
     pub(super) fn on_packet(&mut self, now: Instant) {
         self.new_packets.add(now);
         self.heard_at = now;
@@ -184,6 +187,7 @@ impl Connection {
     pub(super) fn poll(
         &mut self,
         identities: &Identities,
+        arriving_bytes: &Arc<AtomicUsize>,
         now: Instant,
         frames: &mut Vec<Vec<u8>>,
     ) -> News {
@@ -192,8 +196,7 @@ impl Connection {
             frames.push(frame.into());
         }
         let mut news = News::default();
-        // The events of one packet are not in the order of their streams.
-        let mut of_streams = BTreeMap::new();
+        let mut is_readable = false;
         while let Some(event) = self.quic.poll() {
             match event {
                 Event::Connected => {
@@ -212,8 +215,7 @@ impl Connection {
                     self.on_end();
                 }
                 Event::Stream(event) => {
-                    let max_bytes = self.max_incomplete_bytes();
-                    self.streams.on_event(&mut self.quic, event, max_bytes, &mut of_streams);
+                    is_readable |= self.streams.on_event(&mut self.quic, &event)
                 }
                 Event::HandshakeDataReady | Event::DatagramReceived | Event::DatagramsUnblocked => {
                 }
@@ -226,7 +228,13 @@ impl Connection {
             // The owner drops a connection without a key, and its frames.
             self.key = None;
         }
-        frames.extend(of_streams.into_values());
+        if is_readable {
+            let allowance = match self.is_of_member || self.is_dialled() {
+                true => Allowance::Member,
+                false => Allowance::Client(arriving_bytes),
+            };
+            self.streams.read(&mut self.quic, allowance, frames);
+        }
         if !frames.is_empty() {
             self.used_at = now;
         }
@@ -369,7 +377,7 @@ impl Connection {
     }
 
     pub(super) fn invariants(&self) -> Invariants {
-        self.streams.invariants(self.max_incomplete_bytes())
+        self.streams.invariants()
     }
 }
 

@@ -1,7 +1,7 @@
 //! QUIC under the frames, for encryption and congestion control.
 //!
 //! A frame of at most [`SMALL_FRAME`](crate::wire::SMALL_FRAME) bytes is sent as a QUIC datagram, and a larger one as a
-//! stream of its own. Either may be lost, and may overtake others. So the actors see the network with which they are checked.
+//! stream of its own. Either may be lost, and may overtake those of another [`Class`]. So the actors see the network with which they are checked.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -18,7 +18,9 @@
 
 mod accepted;
 mod acknowledgements;
+mod arriving;
 mod config;
+mod congestion;
 mod connection;
 mod connections;
 mod crypto;
@@ -41,7 +43,7 @@ use smallvec::SmallVec;
 
 pub use self::config::{MIN_PACKET, Settings, USUAL_PACKET};
 pub use self::connections::Connections;
-pub use self::queue::{Ticket, Transit};
+pub use self::queue::{Class, Ticket, Transit};
 #[cfg(feature = "full")]
 pub use self::{crypto::key_pair, ids::has_long_header};
 use crate::membership::party::Party;
@@ -62,6 +64,8 @@ pub enum Addressee {
 pub struct Packets {
     pub sent: u64,
     pub lost: u64,
+    /// True while a frame with a large command is arriving.
+    pub has_large_arrival: bool,
 }
 
 /// What has happened with a peer, apart from its frames.

@@ -1,4 +1,7 @@
 //! Carries frames over one established connection: a small frame as a datagram, and a large one as a stream of its own.
+//!
+//! Streams are read in the order in which they were opened. So the frames of one lane arrive in order, unless the network
+//! reorders datagrams.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +11,9 @@ use smallvec::SmallVec;
 use synod_paxos::limits::MAX_DATAGRAM;
 use synod_paxos::{Invariants, holds};
 
+use super::arriving::{Allowance, ArrivingFrame};
 use super::config::DATAGRAM_BUFFER;
-use super::queue::{Lane, SendQueue, Ticket};
+use super::queue::{Lane, PerLane, SendQueue, Ticket};
 
 /// The error code with which a stream is stopped or reset. The frame is then lost.
 const DROPPED: VarInt = VarInt::from_u32(0);
@@ -25,17 +29,14 @@ struct Unacknowledged {
 #[derive(Debug, Default)]
 pub(super) struct Streams {
     outgoing: BTreeMap<StreamId, Unacknowledged>,
-    /// Invariant: these are the sizes of `outgoing`, for each of the two lanes.
-    in_order_bytes: usize,
-    bulk_bytes: usize,
+    /// Invariant: these are the sizes of `outgoing`, for each lane.
+    bytes: PerLane<usize>,
     /// The number of streams since `outgoing` was last empty.
     opened_in_a_row: i32,
     /// The rest of a frame for which flow control had no room.
     unwritten: Option<(StreamId, Bytes)>,
-    /// The beginnings of frames.
-    incoming: BTreeMap<StreamId, Vec<u8>>,
-    /// Invariant: this is the size of `incoming`.
-    incoming_bytes: usize,
+    /// The stream that is being read, and the beginning of its frame.
+    incoming: Option<(StreamId, ArrivingFrame)>,
     /// True once a frame in either direction has needed a stream.
     pub(super) are_used: bool,
 }
@@ -46,7 +47,11 @@ impl Streams {
     }
 
     pub(super) fn is_receiving(&self) -> bool {
-        !self.incoming.is_empty()
+        self.incoming.is_some()
+    }
+
+    pub(super) fn has_large_arrival(&self) -> bool {
+        self.incoming.as_ref().is_some_and(|(_, frame)| frame.is_large())
     }
 
     /// Moves frames from the queue to the connection, but only as many as its congestion window needs: a frame that has
@@ -55,35 +60,46 @@ impl Streams {
         let before = queue.bytes();
         self.write_rest(quic);
         while send_datagram(quic, queue, Lane::Prompt) {}
-        let enough = 2 * quic.congestion_state().window() as usize + MAX_DATAGRAM;
-        while let Some(next) = queue.peek(Lane::InOrder) {
-            // A datagram would overtake the streams before it.
-            let is_datagram = !next.needs_stream && self.in_order_bytes == 0;
-            let is_moved = if is_datagram {
-                send_datagram(quic, queue, Lane::InOrder)
-            } else {
-                self.in_order_bytes < enough && self.open(quic, queue, Lane::InOrder)
-            };
-            if !is_moved {
-                break;
+        loop {
+            let mut lanes = [Lane::Live, Lane::Bulk, Lane::Plain];
+            lanes.sort_by_key(|lane| *self.bytes.of(*lane));
+            if !lanes.into_iter().any(|lane| self.send_next(quic, queue, lane)) {
+                return queue.bytes() < before;
             }
         }
-        while self.in_order_bytes + self.bulk_bytes < enough && self.open(quic, queue, Lane::Bulk) {
-        }
-        queue.bytes() < before
     }
 
-    /// Gives the next frame of a lane its stream. Returns false if there is no frame, or no room for it.
+    /// Gives the connection the next frame of a lane. Returns false if there is no frame, or no room for it.
+    fn send_next(&mut self, quic: &mut Connection, queue: &mut SendQueue, lane: Lane) -> bool {
+        let Some(next) = queue.peek(lane) else { return false };
+        // A datagram would overtake the streams before it. On a full link, datagrams would also take all of the congestion
+        // window from the streams, and heartbeats would wait behind them.
+        let is_datagram = !next.needs_stream
+            && *self.bytes.of(lane) == 0
+            && !(lane.has_windows() && holds_datagrams(quic));
+        if is_datagram {
+            return send_datagram(quic, queue, lane);
+        }
+        let enough = 2 * quic.congestion_state().window() as usize + MAX_DATAGRAM;
+        (self.unacknowledged_bytes() < enough || *self.bytes.of(lane) == 0)
+            && self.open(quic, queue, lane)
+    }
+
+    fn unacknowledged_bytes(&self) -> usize {
+        Lane::ALL.into_iter().map(|lane| self.bytes.of(lane)).sum()
+    }
+
+    /// Gives the next frame of a lane its stream. Returns false if there is no room for it.
     fn open(&mut self, quic: &mut Connection, queue: &mut SendQueue, lane: Lane) -> bool {
-        if self.unwritten.is_some() || queue.peek(lane).is_none() {
+        if self.unwritten.is_some() {
             return false;
         }
         let Some(id) = quic.streams().open(Dir::Uni) else { return false };
         let Some(frame) = queue.pop(lane) else { return false };
         // It fails only for a stream that is closed.
-        let _ = quic.send_stream(id).set_priority(self.next_priority(lane));
+        let _ = quic.send_stream(id).set_priority(self.next_priority());
         let size = frame.bytes.len();
-        *self.bytes_of(lane) += size;
+        *self.bytes.of_mut(lane) += size;
         self.outgoing.insert(id, Unacknowledged { size, lane, _ticket: frame.ticket });
         self.unwritten = Some((id, frame.bytes));
         self.are_used = true;
@@ -91,17 +107,12 @@ impl Streams {
         true
     }
 
-    /// Returns a lower priority for each stream of a lane. Otherwise, quinn would repeat the lost bytes of an old frame
+    /// Returns a lower priority for each stream. Otherwise, quinn would repeat the lost bytes of an old frame
     /// only after all newer frames.
-    fn next_priority(&mut self, lane: Lane) -> i32 {
+    fn next_priority(&mut self) -> i32 {
         self.opened_in_a_row =
             if self.is_sending() { self.opened_in_a_row.saturating_add(1) } else { 0 };
-        let highest = if lane == Lane::Bulk { -1 } else { i32::MAX };
-        highest - self.opened_in_a_row
-    }
-
-    fn bytes_of(&mut self, lane: Lane) -> &mut usize {
-        if lane == Lane::Bulk { &mut self.bulk_bytes } else { &mut self.in_order_bytes }
+        -self.opened_in_a_row
     }
 
     /// Goes on with the frame for which flow control had no room.
@@ -128,71 +139,70 @@ impl Streams {
 
     fn forget(&mut self, id: StreamId) {
         if let Some(frame) = self.outgoing.remove(&id) {
-            *self.bytes_of(frame.lane) -= frame.size;
+            *self.bytes.of_mut(frame.lane) -= frame.size;
         }
     }
 
-    /// Handles an event, and adds the frames that it completes. Incomplete frames may take `max_bytes` together.
-    pub(super) fn on_event(
-        &mut self,
-        quic: &mut Connection,
-        event: StreamEvent,
-        max_bytes: usize,
-        frames: &mut BTreeMap<StreamId, Vec<u8>>,
-    ) {
-        match event {
-            StreamEvent::Opened { .. } => {
-                self.are_used = true;
-                while let Some(id) = quic.streams().accept(Dir::Uni) {
-                    frames.extend(self.read(quic, id, max_bytes).map(|frame| (id, frame)));
-                }
-            }
-            StreamEvent::Readable { id } => {
-                frames.extend(self.read(quic, id, max_bytes).map(|frame| (id, frame)))
-            }
+    /// Handles an event. Returns true if there may be something to [`read`](Self::read).
+    pub(super) fn on_event(&mut self, quic: &mut Connection, event: &StreamEvent) -> bool {
+        match *event {
+            StreamEvent::Opened { .. } | StreamEvent::Readable { .. } => return true,
             StreamEvent::Finished { id } => self.forget(id),
             StreamEvent::Stopped { id, .. } => self.give_up(quic, id),
             // The next call of `feed` uses the room.
             StreamEvent::Writable { .. } | StreamEvent::Available { .. } => {}
         }
+        false
     }
 
-    /// Reads what a stream has, and returns its frame if that is complete.
-    fn read(&mut self, quic: &mut Connection, id: StreamId, max_bytes: usize) -> Option<Vec<u8>> {
-        let mut frame = self.incoming.remove(&id).unwrap_or_default();
-        self.incoming_bytes -= frame.len();
-        let mut stream = quic.recv_stream(id);
-        let mut chunks = stream.read(true).ok()?;
-        let mut arrived = SmallVec::<Bytes, 32>::new();
-        let end = loop {
-            match chunks.next(usize::MAX) {
-                Ok(Some(chunk)) => arrived.push(chunk.bytes),
-                Ok(None) => break Ok(()),
-                Err(error) => break Err(error),
+    /// Appends the frames that are complete, up to the first that is not.
+    pub(super) fn read(
+        &mut self,
+        quic: &mut Connection,
+        allowance: Allowance<'_>,
+        frames: &mut Vec<Vec<u8>>,
+    ) {
+        self.are_used = true;
+        loop {
+            let accept = || Some((quic.streams().accept(Dir::Uni)?, ArrivingFrame::default()));
+            let Some((id, mut frame)) = self.incoming.take().or_else(accept) else { return };
+            let mut arrived = SmallVec::new();
+            let end = read_on(quic, id, &mut arrived);
+            match (frame.extend(&arrived, allowance), end) {
+                (true, Ok(())) => frames.push(frame.finish()),
+                (true, Err(ReadError::Blocked)) => {
+                    self.incoming = Some((id, frame));
+                    return;
+                }
+                _ => _ = quic.recv_stream(id).stop(DROPPED),
             }
-        };
-        // The caller transmits anyway.
-        let _ = chunks.finalize();
-        // A frame that grew with each packet would be copied several times.
-        frame.reserve(arrived.iter().map(Bytes::len).sum());
-        arrived.iter().for_each(|bytes| frame.extend_from_slice(bytes));
-        let fits = frame.len() <= MAX_DATAGRAM;
-        match end {
-            Ok(()) if fits => return Some(frame),
-            Err(ReadError::Blocked) if fits && self.incoming_bytes + frame.len() <= max_bytes => {
-                self.incoming_bytes += frame.len();
-                self.incoming.insert(id, frame);
-            }
-            _ => _ = stream.stop(DROPPED),
         }
-        None
     }
 
-    pub(super) fn invariants(&self, max_bytes: usize) -> Invariants {
-        let are_counted = self.is_sending() == (self.in_order_bytes + self.bulk_bytes > 0);
-        holds(are_counted, "the bytes of open streams are miscounted")?;
-        holds(self.incoming_bytes <= max_bytes, "incomplete frames take too much memory")
+    pub(super) fn invariants(&self) -> Invariants {
+        let are_counted = self.is_sending() == (self.unacknowledged_bytes() > 0);
+        holds(are_counted, "the bytes of open streams are miscounted")
     }
+}
+
+/// Takes what a stream has. Succeeds at the end of the stream.
+fn read_on(
+    quic: &mut Connection,
+    id: StreamId,
+    arrived: &mut SmallVec<Bytes, 32>,
+) -> Result<(), ReadError> {
+    let mut stream = quic.recv_stream(id);
+    let mut chunks = stream.read(true).map_err(|_| ReadError::Reset(DROPPED))?;
+    let end = loop {
+        match chunks.next(usize::MAX) {
+            Ok(Some(chunk)) => arrived.push(chunk.bytes),
+            Ok(None) => break Ok(()),
+            Err(error) => break Err(error),
+        }
+    };
+    // The caller transmits anyway.
+    let _ = chunks.finalize();
+    end
 }
 
 /// Returns true if a datagram waits in quinn's buffer.

@@ -25,7 +25,7 @@ use self::traffic::Traffic;
 use super::floods::Floods;
 use super::local::{self, LocalLink};
 use super::pump::{Received, Source};
-use super::quic::{self, Addressee, MIN_PACKET, Packets, Quic, Ticket, USUAL_PACKET};
+use super::quic::{self, Addressee, Class, MIN_PACKET, Packets, Quic, USUAL_PACKET};
 use crate::env::counters::Counter;
 use crate::env::{Clock, Random, SystemClock, SystemRandom};
 use crate::membership::party::Party;
@@ -251,11 +251,10 @@ pub trait Transport: Send + 'static {
     fn id(&self, address: SocketAddr) -> Id;
 
     /// Sends a frame, without waiting. The network may lose the frame even if the result is `Ok`.
-    fn send(&self, to: Id, frame: &[u8]) -> io::Result<()>;
+    fn send_as(&self, to: Id, frame: &[u8], class: Class) -> io::Result<()>;
 
-    /// Like [`send`](Self::send), and keeps the ticket for as long as the frame is on its way.
-    fn send_with_ticket(&self, to: Id, frame: &[u8], _ticket: Ticket) -> io::Result<()> {
-        self.send(to, frame)
+    fn send(&self, to: Id, frame: &[u8]) -> io::Result<()> {
+        self.send_as(to, frame, Class::Plain)
     }
 
     /// Returns the round trip to a peer, or a guess; `None` if the transport cannot tell which frames are on their way.
@@ -286,12 +285,8 @@ impl Transport for Arc<Udp> {
         self.addresses.id(address)
     }
 
-    fn send(&self, to: Id, frame: &[u8]) -> io::Result<()> {
-        self.send_frame(self.addressee(to)?, frame, None)
-    }
-
-    fn send_with_ticket(&self, to: Id, frame: &[u8], ticket: Ticket) -> io::Result<()> {
-        self.send_frame(self.addressee(to)?, frame, Some(ticket))
+    fn send_as(&self, to: Id, frame: &[u8], class: Class) -> io::Result<()> {
+        self.send_frame(self.addressee(to)?, frame, class)
     }
 
     fn round_trip(&self, to: Id) -> Option<Duration> {
@@ -318,7 +313,7 @@ impl Transport for Arc<Udp> {
 impl Udp {
     /// Sends a frame to a role of a member, at the addresses that this book has of it.
     pub fn send_by(&self, book: &Addresses, role: Party, frame: &[u8]) -> io::Result<()> {
-        self.send_frame(self.role_in(book, role), frame, None)
+        self.send_frame(self.role_in(book, role), frame, Class::Plain)
     }
 
     fn role_in(&self, book: &Addresses, role: Party) -> Addressee {
@@ -339,7 +334,7 @@ impl Udp {
         }
     }
 
-    fn send_frame(&self, to: Addressee, frame: &[u8], ticket: Option<Ticket>) -> io::Result<()> {
+    fn send_frame(&self, to: Addressee, frame: &[u8], class: Class) -> io::Result<()> {
         if let Addressee::Role(role, ways) = &to
             && let Some(way) = ways.first().map(|way| canonical(*way))
         {
@@ -351,7 +346,7 @@ impl Udp {
             }
         }
         self.with_connections(|connections, now, output| {
-            connections.send(&to, frame, ticket, now, output)
+            connections.send(&to, frame, class, now, output)
         })?
     }
 

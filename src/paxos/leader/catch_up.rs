@@ -11,11 +11,18 @@ use stateright::actor::Id;
 
 use super::{Leader, Stance, State};
 use crate::block::Block;
-use crate::limits::{ANSWERS_UNDER_WAY, Limits};
+use crate::limits::Limits;
 use crate::message::{Instance, LeaderId, Message};
 use crate::node::{Step, Timer};
 use crate::setup::Setup;
 use crate::spans::span;
+
+impl State {
+    /// Whether this leader's backlog is so short that it asks for more decrees.
+    pub fn has_room_for_decrees(&self, setup: &Setup) -> bool {
+        self.learner.backlog_is_below(setup.capacities.beyond_bytes)
+    }
+}
 
 impl Leader {
     /// Asks a leader for the decrees before `until` that this one lacks, as soon as its backlog has room for them.
@@ -29,7 +36,7 @@ impl Leader {
             Some((_, rest)) if from < rest.start => {
                 step.send(peer, Message::CatchUp { from, until: until.min(rest.start) });
             }
-            _ if state.learner.backlog_is_below(self.setup.capacities.beyond_bytes) => {
+            _ if state.has_room_for_decrees(&self.setup) => {
                 state.postponed_catch_up = None;
                 step.send(peer, Message::CatchUp { from, until });
             }
@@ -99,7 +106,7 @@ impl Leader {
             state.postponed_catch_up = Some((src, rest));
         }
         let Setup { capacities, limits, .. } = &*self.setup;
-        let under_way = limits.resend.saturating_mul(ANSWERS_UNDER_WAY);
+        let under_way = limits.under_way();
         let decrees = state.learner.with_room(first, decrees, capacities.beyond_bytes, under_way);
         state.learner.learn(first, &decrees);
         self.close_proposals(state, span(first, &decrees));

@@ -262,6 +262,11 @@ impl State {
         matches!(&self.stance, Stance::Primary(primary) if first >= primary.end)
     }
 
+    /// Whether a higher ballot has chosen another decree than this primary has proposed.
+    pub fn is_outvoted(&self) -> bool {
+        matches!(&self.stance, Stance::Primary(primary) if primary.is_outvoted)
+    }
+
     /// Whether a primary has taken this request, and has not executed it yet.
     pub fn is_pending(&self, id: RequestId) -> bool {
         matches!(&self.stance, Stance::Primary(primary) if primary.pending.in_flight.get(&id).is_some())

@@ -52,7 +52,7 @@ impl PendingRequests {
             executor.has_memory(command.payload, must_wait, *store)?;
             // A tick goes before the command that has caused it, and must not take its place.
             if self.waiting.len() >= limits.waiting && !follows_tick()
-                || bytes > capacities.pending_bytes
+                || self.bytes >= capacities.pending_bytes
             {
                 return Err(Refusal::Overloaded);
             }

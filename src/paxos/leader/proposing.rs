@@ -112,6 +112,16 @@ impl Leader {
     }
 }
 
+impl State {
+    /// Whether a primary steps down at its next resend timeout, unless its oldest proposal is decided before.
+    pub fn is_out_of_patience(&self, setup: &Setup) -> bool {
+        let Stance::Primary(primary) = &self.stance else { return false };
+        primary.stall.oldest.is_some_and(|(instance, times)| {
+            times >= setup.limits.patience && primary.open.first() == Some(instance)
+        })
+    }
+}
+
 impl Primary {
     /// Takes the decree that phase 1 requires in this instance: a forced decree or a no-op.
     fn forced_decree(&mut self, instance: Instance) -> Option<Decree> {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::defaults::{Method, runs_default};
 use super::{Answer, Context, Outdated, Panicked, RestoreError, Skipped, StateMachine};
-use crate::limits::{MAX_COMMAND, MAX_JOINED};
+use crate::limits::{LARGEST_COMMAND, MAX_COMMAND};
 use crate::message::{CommandRef, Instance};
 
 /// A state machine of any type, and its active version. Two machines are equal if their active
@@ -322,7 +322,7 @@ impl AnyStateMachine {
     #[doc(hidden)]
     pub fn largest_command(&self) -> usize {
         let largest = ask(|| self.object.largest_command());
-        largest.unwrap_or_default().min(MAX_JOINED)
+        largest.unwrap_or_default().min(LARGEST_COMMAND)
     }
 
     /// Executes a command of the log: activates a version, or applies the command. After an error,

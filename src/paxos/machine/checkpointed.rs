@@ -14,7 +14,7 @@ use std::time::Duration;
 use super::{Answer, AnyStateMachine, Context, Panicked};
 use crate::invariants::{Invariants, holds};
 use crate::message::{CommandRef, Instance};
-use crate::pieces::Piece;
+use crate::pieces::Payload;
 use crate::rules::Rules;
 
 /// A panic of the state machine.
@@ -63,7 +63,7 @@ pub(crate) struct Checkpointed {
     reply: Vec<u8>,
     /// The time at the checkpoint and each later time, with the instance from which it holds.
     times: Vec<(Instance, Duration)>,
-    /// The large commands since the checkpoint, because their pieces may be from before it.
+    /// The joined commands since the checkpoint, because their pieces may be from before it.
     joined: BTreeMap<Instance, Arc<Vec<u8>>>,
 }
 
@@ -160,9 +160,10 @@ impl Checkpointed {
         at: Instance,
         command: CommandRef<'_>,
     ) -> Result<(), Panicked> {
-        let plain = Some(command.payload).filter(|payload| Piece::decode(payload).is_none());
-        let Some(payload) = plain.or(self.joined.get(&at).map(|whole| whole.as_slice())) else {
-            return Ok(());
+        let payload = match (Payload::decode(command.payload), self.joined.get(&at)) {
+            (Payload::Command(payload), _) => payload,
+            (Payload::Piece(_), Some(whole)) => whole.as_slice(),
+            (Payload::Piece(_), None) => return Ok(()),
         };
         to.execute(self.context(at), CommandRef { payload, ..command }).map(drop)
     }

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::Unknown;
 use super::*;
 use crate::executor::Executor;
-use crate::limits::{Limits, MAX_COMMAND, MAX_JOINED};
+use crate::limits::{LARGEST_COMMAND, Limits, MAX_COMMAND};
 use crate::message::StoreFull;
 use crate::{Answer, Done};
 
@@ -405,7 +405,7 @@ fn what_is_given_up_is_rejected_only_if_it_was_never_sent() {
     let mut session = self::session(1);
     session.propose([1][..].into(), &mut Asking::default());
     assert_eq!(given_up(&mut session, 0), Some(Outcome::Rejected(Rejected::Unreachable)));
-    let (mut asking, large) = (Asking::default(), vec![0; MAX_JOINED + 1]);
+    let (mut asking, large) = (Asking::default(), vec![0; LARGEST_COMMAND + 1]);
     session.propose(large.into(), &mut asking);
     assert!(asking.sends.is_empty() && asking.retry.is_none());
     assert_eq!(outcome(asking), Some(Outcome::Rejected(Rejected::TooLarge)));
@@ -419,7 +419,7 @@ fn what_is_not_sent_under_its_own_name_leaves_no_gap_in_the_sequences() {
     for sequence in 0..9 {
         let resumed = RequestId { client: earlier, sequence };
         session.resume(resumed, [1][..].into(), &mut Asking::default());
-        session.propose(vec![0; MAX_JOINED + 1].into(), &mut Asking::default());
+        session.propose(vec![0; LARGEST_COMMAND + 1].into(), &mut Asking::default());
     }
     let mut asking = Asking::default();
     session.propose([2][..].into(), &mut asking);
@@ -548,10 +548,14 @@ fn a_retry_goes_to_the_leader_that_the_caller_names() {
 }
 
 #[test]
-fn all_pieces_of_a_large_command_but_the_last_are_sent_at_once() {
-    let mut asking = Asking::default();
-    session(1).open_from_the_start().propose(vec![7; 3 * MAX_COMMAND + 1].into(), &mut asking);
-    assert_eq!(asking.sends.len(), 2);
+fn a_name_under_which_only_some_pieces_are_stored_is_not_done() {
+    let (mut session, mut asking) = (session(1), Asking::default());
+    let id = RequestId { client: ClientId::original(9), sequence: 0 };
+    session.resume(id, vec![7; 3 * MAX_COMMAND].into(), &mut asking);
+    assert_eq!(asking.sends.len(), 1);
+    let done = Done { instance: Instance(3), position: 2, answer: INCOMPLETE };
+    session.on_message(LeaderId(0), Message::Reply { id, done }, &mut asking);
+    assert_eq!(asking.settled[0].outcome, Outcome::Rejected(Rejected::NoRoom));
 }
 
 #[test]

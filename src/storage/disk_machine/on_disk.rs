@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use synod_paxos::executor::Sessions;
-use synod_paxos::limits::MAX_JOINED;
+use synod_paxos::limits::LARGEST_COMMAND;
 use synod_paxos::machine::{AnyView, DigestJob, Object, Panicked, WrapsOnDisk};
 use synod_paxos::{Answer, AnyStateMachine, Context, Instance, RestoreError};
 
@@ -483,7 +483,7 @@ impl Object for OnDisk {
     }
 
     fn largest_command(&self) -> usize {
-        MAX_JOINED
+        LARGEST_COMMAND
     }
 
     fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, String> {

@@ -39,7 +39,7 @@
 use synod_base::codec::checksum::crc;
 use synod_base::codec::{self, DecodeError, EncodeError};
 use synod_paxos::Record;
-use synod_paxos::limits::MAX_DATAGRAM;
+use synod_paxos::limits::{LARGEST_COMMAND, MAX_COMMAND, MAX_DATAGRAM, MAX_FRAME};
 use thiserror::Error;
 
 use super::identity::FIRST;
@@ -57,16 +57,22 @@ pub(super) const STANDING: usize = entry_space(codec::LENGTH + 64);
 /// The default size of a segment, in bytes. When a member starts, it reads all segments that are not trimmed.
 pub const SEGMENT: usize = 16 << 20;
 
-/// The minimum size of a segment, in bytes. Any record fits into a segment of this size, since a record is never larger
-/// than the datagram that contained the record.
-pub const SMALLEST_SEGMENT: usize =
-    (START + STANDING + entry_space(codec::LENGTH + MAX_DATAGRAM) + SEAL).next_multiple_of(4096);
+/// The minimum size of a segment, in bytes. Any record without a large command fits into it.
+pub const SMALLEST_SEGMENT: usize = segment_for(0);
+
+/// Returns the size of the smallest segment that holds a command of this size.
+pub const fn segment_for(command: usize) -> usize {
+    let large = if command > MAX_COMMAND { command } else { 0 };
+    let entry = entry_space(codec::LENGTH + MAX_DATAGRAM + large);
+    (START + STANDING + entry + SEAL).next_multiple_of(4096)
+}
 
 /// The commands of one turn fit into one segment, so a turn with commands costs one sync. Many no-ops may need several
 /// segments, because a no-op is shorter in a message than in the journal.
 const _: () = {
     let turn = space_of_all(BATCH_BYTES, MAX_DATAGRAM);
     assert!(START + STANDING + turn + SEAL <= SEGMENT);
+    assert!(segment_for(LARGEST_COMMAND) <= SEGMENT);
 };
 
 const MAGIC: &[u8; 4] = b"synj";
@@ -272,7 +278,7 @@ const GROUP: usize = 16;
 const MARK: u8 = 0xa5;
 /// The maximum size of an entry's payload, in bytes. Records that do not fit into the payload of one entry go into
 /// further entries.
-pub(super) const MOST_PAYLOAD: usize = 1 << 20;
+pub(super) const MOST_PAYLOAD: usize = codec::LENGTH + MAX_FRAME;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {

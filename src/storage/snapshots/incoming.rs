@@ -10,7 +10,7 @@ use super::Snapshotter;
 use super::background::Background;
 use super::progress::{Progress, Task, TaskProgress, Trouble};
 use super::snapshot_dir::{Form, SnapshotDir, SnapshotError, Stored};
-use super::transfer::{Fetch, LONGEST_WAIT, Transfer};
+use super::transfer::{Fetch, Transfer};
 use crate::env::buggify::{Buggify, Limit, Site};
 
 /// The pause after a restore has failed. It doubles with each further failure, up to [`MAX_RESTORE_PAUSE`].
@@ -108,27 +108,20 @@ pub(super) struct Fetched {
 }
 
 impl Snapshotter {
-    /// Handles a message from another leader that is not a request for pieces.
+    /// Handles a message from another leader about a file that it has.
     pub fn hear(&mut self, from: Id, transfer: Transfer, known: Instance) -> io::Result<()> {
         let Some(dir) = &self.dir else { return Ok(()) };
         let now = dir.environment().now();
         match (transfer, &mut self.incoming) {
-            (Transfer::Piece { until, at, bytes }, Some(Incoming::Fetch(fetch)))
-                if fetch.until() == until =>
-            {
-                self.setbacks.on_write(fetch.add(at, &bytes, now))?;
-            }
-            (Transfer::Behind(until), Some(Incoming::Fetch(fetch))) if fetch.until() == until => {
-                fetch.on_gone(from);
-            }
             (Transfer::Offer { until, bytes }, Some(Incoming::Fetch(fetch)))
                 if (until, bytes) == (fetch.until(), fetch.bytes()) =>
             {
-                fetch.offered_by(from, now);
+                if fetch.gives_way_to(from, now) {
+                    fetch.turn_to(from, now);
+                }
             }
             (Transfer::Offer { until, bytes }, incoming) if until > known => {
                 match incoming {
-                    // The leaders that had this snapshot may have deleted it.
                     Some(Incoming::Fetch(fetch)) if fetch.gives_way_to(from, now) => {
                         dir.remove(Form::Fetched, fetch.until());
                     }
@@ -146,9 +139,9 @@ impl Snapshotter {
                 let former = self.incoming.take();
                 self.setbacks.until = until;
                 let file = self.setbacks.on_write(dir.begin(until))?;
-                let fetch = Fetch::new(until, bytes, file, from, now).buggified(dir.buggify());
+                let fetch = Fetch::new(until, bytes, file, from, now);
                 let fetch = match former {
-                    Some(Incoming::Fetch(former)) => fetch.in_place_of(former),
+                    Some(Incoming::Fetch(former)) => fetch.in_place_of(&former),
                     _ => fetch,
                 };
                 self.incoming = Some(Incoming::Fetch(fetch));
@@ -156,6 +149,12 @@ impl Snapshotter {
             // Otherwise this leader would offer the same damaged file until its next snapshot is due.
             (Transfer::Failed(_), _) => {
                 self.compaction.is_wanted = self.compaction.writing.is_none()
+            }
+            (transfer, Some(Incoming::Fetch(fetch))) => {
+                let written = fetch.hear(from, &transfer, now);
+                if !matches!(written, Ok(false)) {
+                    self.setbacks.on_write(written)?;
+                }
             }
             _ => {}
         }
@@ -211,7 +210,7 @@ impl Snapshotter {
         if let Incoming::Fetch(fetch) = incoming
             && !fetch.is_whole()
         {
-            return Ok(fetch.next_question(now).map(|question| (file.from, question)));
+            return Ok(fetch.next_message(now).map(|question| (file.from, question)));
         }
         if let Some(due) = self.setbacks.rests_until.filter(|due| now < *due) {
             *incoming = Incoming::Waiting { file, due };
@@ -227,7 +226,7 @@ impl Snapshotter {
         match Background::begin(dir, restore) {
             Ok(thread) => *incoming = Incoming::Restore { file, thread, poll_at: now },
             Err(error) => {
-                let due = now + LONGEST_WAIT;
+                let due = now + dir.buggify().limit(FIRST_RESTORE_PAUSE);
                 self.setbacks.rests_until = Some(due);
                 *incoming = Incoming::Waiting { file, due };
                 return Err(error);

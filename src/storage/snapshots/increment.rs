@@ -20,6 +20,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use synod_base::codec;
 use synod_base::codec::checksum::crc;
+use synod_paxos::limits::MAX_FRAME;
 use synod_paxos::spans::{ALL, Spans, places, span};
 use synod_paxos::{Block, Instance};
 
@@ -36,6 +37,8 @@ const VERSION: u32 = 4;
 const HEAD: u64 = 8;
 /// A chunk ends once its decrees have this many bytes, at the latest.
 const CHUNK: usize = 256 << 10;
+/// Its last decree may be a large one.
+const MAX_CHUNK: usize = 2 * CHUNK + MAX_FRAME;
 /// The number of chunks into which even a short increment is divided.
 const MIN_CHUNKS: Limit = Limit::new(1, Site::ShortChunks, 3);
 /// The maximum number of chunks in a file that is read. They would have 256 GiB.
@@ -109,7 +112,7 @@ pub(super) fn read_from<N: DeserializeOwned>(
         table.as_chunks().0.as_chunks().0.iter().map(|row: &[_; 2]| row.map(u64::from_le_bytes));
     let rows = rows.take_while(|[first, _]| *first <= from.0);
     let offsets = rows
-        .fold((HEAD, HEAD), |(_, start), [_, size]| (start, start + size.min(2 * CHUNK as u64)));
+        .fold((HEAD, HEAD), |(_, start), [_, size]| (start, start + size.min(MAX_CHUNK as u64)));
     let chunk = read(folder, name, offsets.0, offsets.1)?;
     let (checksum, chunk) = chunk.split_first_chunk().ok_or(Damaged)?;
     if *checksum != crc(&[&cluster.0, chunk]).to_le_bytes() {

@@ -53,15 +53,13 @@ use self::incoming::{Incoming, Setbacks};
 #[cfg(feature = "full")]
 pub use self::increment::PREFIX as INCREMENT_PREFIX;
 pub use self::origin::Origin;
-use self::outgoing::Outgoing;
+pub use self::outgoing::FetchedFile;
 pub use self::progress::{ProgressLog, Task, TaskProgress, Trouble};
 use self::snapshot_dir::Form;
 pub use self::snapshot_dir::{
-    LastStateError, PREFIX, SnapshotDir, SnapshotError, SnapshotFile, Stored, is_snapshot,
-    is_temporary,
+    FETCHED_FOR, LastStateError, PREFIX, SnapshotDir, SnapshotError, SnapshotFile, Stored,
+    is_snapshot, is_temporary,
 };
-#[cfg(feature = "full")]
-pub use self::transfer::PIECE;
 pub use self::transfer::{Fetch, Transfer};
 use super::history_hash::Chain;
 use crate::env::buggify::{Limit, Site};
@@ -97,7 +95,6 @@ pub struct Snapshotter {
     trouble: Option<Trouble>,
     incoming: Option<Incoming>,
     setbacks: Setbacks,
-    outgoing: Outgoing,
     /// The snapshots for backups, oldest first.
     backups: Vec<Backup>,
 }
@@ -260,7 +257,6 @@ impl Snapshotter {
         holds(self.history.is_none() || self.next.is_some(), "a history waits for no snapshot")?;
         self.compaction.invariants()?;
         self.invariants_of_backups()?;
-        self.outgoing.invariants()?;
         match &self.incoming {
             Some(Incoming::Fetch(fetch)) => fetch.invariants(),
             _ => Ok(()),

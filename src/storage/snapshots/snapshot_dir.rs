@@ -35,7 +35,6 @@ use thiserror::Error;
 
 use super::origin::Origin;
 use super::progress::{Progress, ProgressLog, Task, TaskProgress};
-use super::transfer::LONGEST_WAIT;
 use super::{checkpoint, history, increment};
 use crate::env::Environment;
 use crate::env::buggify::{Buggify, Limit, Site};
@@ -60,11 +59,10 @@ const REST_FACTOR: u32 = 1;
 /// as another leader fetches it.
 const SNAPSHOTS_KEPT: usize = 2;
 
-/// A file counts as being fetched for this time after the last request for a piece. The time is longer than the longest
-/// pause between two requests.
-pub(super) const FETCHED_FOR: Duration = LONGEST_WAIT.saturating_mul(2);
+/// A file counts as being fetched for this time after the last request for it.
+pub const FETCHED_FOR: Duration = Duration::from_secs(6);
 
-/// A fetch that makes progress asks for pieces more often than this.
+/// A receiver that is still there asks more often than this.
 const IDLE: Duration = Duration::from_secs(1);
 
 /// The kinds of files that contain a snapshot. A starting member loads the last [`Complete`](Form::Complete) file, and
@@ -375,19 +373,6 @@ impl SnapshotDir {
     /// The size of a snapshot file, in bytes.
     pub(super) fn length(&self, form: Form, until: Instance) -> io::Result<u64> {
         self.folder().length(&form.name(until))
-    }
-
-    /// Reads a piece of a snapshot file for somebody who fetches the file.
-    pub(super) fn read_part(
-        &self,
-        form: Form,
-        until: Instance,
-        (from, most): (u64, u64),
-    ) -> io::Result<Vec<u8>> {
-        let most = usize::try_from(most).unwrap_or(usize::MAX);
-        let bytes = self.folder().read_part(&form.name(until), from, most)?;
-        self.request(form, until);
-        Ok(bytes)
     }
 
     /// Creates the file for a snapshot from another leader.

@@ -143,6 +143,7 @@ mutants! {
     learner_campaigns: "learner-campaigns" in 11;
     learner_keeps_the_log: "learner-keeps-the-log" in 16;
     resigns_early: "resigns-early" in 8;
+    command_as_a_piece: "command-as-a-piece" in 6;
     half_a_command: "half-a-command" in 7;
     piece_as_a_command: "piece-as-a-command" in 4;
     disk_ahead_applies_again: "disk-ahead-applies-again" in 8;

@@ -1,7 +1,5 @@
 //! Submits the commands that a primary proposes by itself, and not for a client.
 //!
-//! A **leader** is any replica of the state machine, even a follower. The one that proposes is the **primary**.
-//!
 //! The protocol has no clock, so the host creates these commands and gives them to the leader:
 //!
 //! - A [**tick**](synod_paxos::log_time) writes the [cluster's time](steady) into the log. While keys have timers,
@@ -49,9 +47,9 @@ pub struct Submitter {
     clock: SteadyClock,
     timer_clock: TimerClock,
     rollout: Rollout,
-    /// The end of the log when this leader last created a tick (a log entry with the time).
+    /// The end of the log when this leader last created a tick.
     last_tick_end: Instance,
-    /// The time that this leader wrote into its last tick (a log entry with the time).
+    /// The time that this leader wrote into its last tick.
     last_tick_time: u64,
     /// The id of the last submitted command that the state machine itself had scheduled, or of a later stamp.
     last_due_id: RequestId,
@@ -61,7 +59,7 @@ pub struct Submitter {
     /// How many bytes of scheduled commands (such as key expiry) to request from the state machine next. At 0, one
     /// command is requested.
     due_bytes: usize,
-    /// The round (Raft's term) of this leader's last election campaign, to detect when a new campaign begins.
+    /// The round of this leader's last election campaign, to detect when a new campaign begins.
     campaign_round: u32,
     /// The command that tells the state machine that this member was elected; `None` once the command is applied.
     election_command: Option<Command>,
@@ -91,19 +89,19 @@ impl Submitter {
         }
     }
 
-    pub(crate) fn forget_former_members(&mut self, view: View<'_>) {
+    pub fn forget_former_members(&mut self, view: View<'_>) {
         self.clock.retain_peers(|peer| view.has_role(peer));
         self.rollout.retain_peers(|peer| view.has_role(peer));
     }
 
-    pub(crate) fn invariants(&self, view: View<'_>) -> Invariants {
+    pub fn invariants(&self, view: View<'_>) -> Invariants {
         let mut peers = self.clock.peers().chain(self.rollout.peers());
         let are_members = peers.all(|peer| view.has_role(peer));
         holds(are_members, "the clock or the version of a former member is kept")
     }
 
     /// Returns the [`Context::time`](crate::Context::time) that a command would get if it were proposed now.
-    pub(crate) fn time(&self, view: View<'_>) -> Duration {
+    pub fn time(&self, view: View<'_>) -> Duration {
         self.clock.time(view.now)
     }
 
@@ -114,7 +112,7 @@ impl Submitter {
 
     /// Periodically moves the cluster's shared time towards this machine's wall clock, and saves the offset between the
     /// two. Also asks the other members for their clock readings.
-    pub(crate) fn keep_time(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub fn keep_time(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader() else { return };
         if !self.clock.is_check_due(view.now) {
             return;
@@ -158,7 +156,7 @@ impl Submitter {
 
     /// Returns this member's clock readings in answer to a request from `to`, or `None` until peers have admitted this
     /// member after its start. If `to` is the primary, also asks `to` for its own readings.
-    pub(crate) fn answer(
+    pub fn answer(
         &mut self,
         to: Id,
         question: u64,
@@ -184,7 +182,7 @@ impl Submitter {
         Some(Report::Clocks(clocks))
     }
 
-    pub(crate) fn on_report(&mut self, from: Party, report: &Report, view: View<'_>) {
+    pub fn on_report(&mut self, from: Party, report: &Report, view: View<'_>) {
         match report {
             Report::Clocks(clocks) => self.on_clocks(from, *clocks, view),
             Report::Versions(Some(versions)) => self.rollout.on_version(from, versions.newest),
@@ -209,13 +207,13 @@ impl Submitter {
         tracing::warn!(event = "clock", role = name, "{name}: the clock of {other} {words}");
     }
 
-    pub(crate) fn concerns(&self, view: View<'_>) -> ClockConcerns {
+    pub fn concerns(&self, view: View<'_>) -> ClockConcerns {
         self.clock.concerns(Now::of(view.environment))
     }
 
     /// Submits the commands that the primary itself needs now, such as key expiry, so that they are proposed together
     /// with the clients' commands. `window` is the limit on the clients' bytes in flight.
-    pub(crate) fn poll(&mut self, window: usize, view: View<'_>, out: &mut Outbox) {
+    pub fn poll(&mut self, window: usize, view: View<'_>, out: &mut Outbox) {
         self.rollout.poll(view, out);
         self.submit_due(window, view, out);
         self.tick_for_leases(view, out);
@@ -227,7 +225,7 @@ impl Submitter {
     /// The commands activate a new version of the state machine, and tell the state machine who was elected. A
     /// candidate queues commands in order of arrival, so these commands come before any client's.
     #[inline]
-    pub(crate) fn on_campaign(&mut self, view: View<'_>) -> Option<Vec<Command>> {
+    pub fn on_campaign(&mut self, view: View<'_>) -> Option<Vec<Command>> {
         let leader = view.leader()?;
         if leader.round() == self.campaign_round {
             return None;
@@ -278,13 +276,13 @@ impl Submitter {
         self.last_tick_time = time;
         let mut tick = Command::tick(time, view.end());
         // Use the time as the sequence number. With equal numbers, this command would be taken for a duplicate of an
-        // earlier tick (a log entry with the time) that is still pending.
+        // earlier tick that is still pending.
         tick.id.sequence = time;
         tick.acknowledged = time;
         tick
     }
 
-    /// Creates a tick (a log entry with the time), to go before a command that the state machine has asked for. Returns
+    /// Creates a tick, to go before a command that the state machine has asked for. Returns
     /// `None` if the state machine does not read the time.
     ///
     /// Without the tick, that command would see the time of the last client command. In an idle cluster, that may be
@@ -294,7 +292,7 @@ impl Submitter {
         if reads_time { Some(self.tick(view)) } else { None }
     }
 
-    /// Submits a tick (a log entry with the time) if the log has grown enough since the last one.
+    /// Submits a tick if the log has grown enough since the last one.
     /// The expiry of client sessions needs these ticks. A tick only accompanies other commands, so
     /// that an idle cluster writes nothing.
     fn tick_for_leases(&mut self, view: View<'_>, out: &mut Outbox) {
@@ -310,12 +308,12 @@ impl Submitter {
         }
     }
 
-    /// Submits a tick (a log entry with the time) ahead of a client's commands, if the state machine reads the time and
+    /// Submits a tick ahead of a client's commands, if the state machine reads the time and
     /// the last tick is old.
     ///
     /// Call just before handing the commands to the leader. Any earlier, the tick would take the capacity that the
     /// commands are waiting for.
-    pub(crate) fn tick_for_machine(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub fn tick_for_machine(&mut self, view: View<'_>, out: &mut Outbox) {
         if let Some(leader) = view.leader()
             && leader.stance().ballot().is_some()
             && leader.executor().machine().reads_time()
@@ -341,7 +339,7 @@ impl Submitter {
     /// `window` is the limit on the clients' bytes in flight. Each group may be twice as large as the previous one, up
     /// to `2 * window` bytes. Clients add at most `window` bytes while a group is pending, so expiry keeps up with the
     /// clients.
-    pub(crate) fn submit_due(&mut self, window: usize, view: View<'_>, out: &mut Outbox) {
+    pub fn submit_due(&mut self, window: usize, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader() else { return };
         self.timer_clock.follow(view);
         if !leader.is_current() || leader.is_pending(self.last_due_id) {

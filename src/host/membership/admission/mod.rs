@@ -6,13 +6,11 @@
 //!
 //! # Terms
 //!
-//! - A **role** is the leader (the Paxos proposer, elected or not) or the acceptor of a member. Each role has its own
+//! - Each role has its own
 //!   journal (a write-ahead log), which has a random id. The two roles of one member are **siblings**.
 //! - An **incarnation** is one run of a role, from its start to its stop. It has a random id of 128 bits.
 //! - A peer **confirms** a journal by reporting that it remembers this journal, in the current incarnation.
-//! - A role is **admitted** once enough peers have confirmed its journal. Until then it sends and handles no message of
-//!   the protocol.
-//! - An **epoch** is the part of the log that one membership decides. The **founders** are the members of epoch 0.
+//! - The **founders** are the members of epoch 0.
 //!
 //! Each role saves the id and the entry count of every peer's journal ([`Peers`]). A role stops in two cases:
 //!
@@ -175,7 +173,7 @@ pub struct Admission {
     sibling: Option<Sibling>,
     /// True if this role was in the membership at its start, or earlier. It is false, for example, for the acceptor of
     /// a learner (a non-voting member) that has not been promoted yet.
-    pub(crate) was_named: bool,
+    pub was_named: bool,
     /// When to check again whether this member's other role (its acceptor or its leader) is ready to start.
     next_sibling_check: Option<Instant>,
     /// A peer's answer confirms this role's journal only if the peer remembers at least this many entries. The value is
@@ -399,7 +397,7 @@ fn is_in_membership(role: &str, journal: JournalId, membership: &Membership) -> 
 impl Admission {
     /// Admits this role to the protocol once enough peers have confirmed that its journal is up to date, and asks the
     /// remaining peers when due. Returns true if the role is admitted. `entry_count` is the journal's current length.
-    pub(crate) fn poll(
+    pub fn poll(
         &mut self,
         entry_count: u64,
         view: View<'_>,
@@ -481,7 +479,7 @@ impl Admission {
     }
 
     /// Returns a shared flag that becomes true once this role may take part in Paxos.
-    pub(crate) fn taking_part(&self) -> Arc<AtomicBool> {
+    pub fn taking_part(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.is_admitted)
     }
 
@@ -493,7 +491,7 @@ impl Admission {
     /// something. The list is empty if the role need not wait.
     ///
     /// For a role that is already admitted, the list is empty unless too many peers run a different state machine.
-    pub(crate) fn waits_for(&self) -> Vec<String> {
+    pub fn waits_for(&self) -> Vec<String> {
         if self.has_config_conflict {
             return vec!["an operator, as other members have another file".to_owned()];
         }
@@ -545,7 +543,7 @@ impl Admission {
 
     /// Returns the names of the peers that this role ignores, because they have lost their journal or run from an
     /// older copy of it.
-    pub(crate) fn refused(&self) -> Vec<String> {
+    pub fn refused(&self) -> Vec<String> {
         let refused = self.others.values().filter(|other| other.journal == PeerJournal::Refused);
         refused.map(|other| other.name.clone()).collect()
     }
@@ -616,7 +614,7 @@ impl Admission {
 
     /// Returns when the host must next call [`Self::poll`], even if no datagram arrives. Returns `None` while this role
     /// is not in the membership.
-    pub(crate) fn deadline(&self, view: View<'_>) -> Option<Instant> {
+    pub fn deadline(&self, view: View<'_>) -> Option<Instant> {
         if view.me.since.is_some() { self.next_timeout() } else { None }
     }
 
@@ -627,14 +625,14 @@ impl Admission {
 
     /// Saves the latest known lengths of the peers' journals at an orderly stop. Otherwise this role could fail to
     /// notice, after its restart, that a peer runs from a slightly older copy of its journal.
-    pub(crate) fn on_stop(&mut self) {
+    pub fn on_stop(&mut self) {
         if let Err(error) = self.peers.save_now() {
             tracing::warn!("{SAVE_FAILED}: {error}");
         }
     }
 
-    /// Checks the invariants of this service, after an iteration of the host's event loop that started at `began`.
-    pub(crate) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+    /// Checks the invariants of this service, after a turn that started at `began`.
+    pub fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
         holds(self.is_admitted() == view.is_admitted, "a role takes part, and is not admitted")?;
         holds(!self.is_marking_start, "the mark of a start is left for the next turn")?;
         let is_timely = self.peers.save_at().is_none_or(|at| began <= at && at <= view.now + LAG);
@@ -670,7 +668,7 @@ impl Admission {
         self.peers_to_ask().map(|(party, _)| (*party, self.handshake(*party, true))).collect()
     }
 
-    pub(crate) fn is_confirmed_by_all(&self) -> bool {
+    pub fn is_confirmed_by_all(&self) -> bool {
         self.peers_to_ask().next().is_none()
     }
 
@@ -713,7 +711,7 @@ impl Admission {
 
     /// Handles a handshake, by which a peer and this role check each other's journals. Sends the answer, if any. Fails
     /// if this role must stop.
-    pub(crate) fn on_handshake(
+    pub fn on_handshake(
         &mut self,
         source: SocketAddr,
         header: &Header,
@@ -805,7 +803,7 @@ impl Admission {
 
     /// Records the length of the sender's journal from a datagram's header. Returns false if the datagram must be
     /// ignored, because the sender has lost its journal or runs from an older copy of it.
-    pub(crate) fn trusts(&mut self, header: &Header, view: View<'_>) -> bool {
+    pub fn trusts(&mut self, header: &Header, view: View<'_>) -> bool {
         self.refresh_membership(view);
         self.record_entry_count(header.from, header.incarnation, header.entry_count, view.now);
         self.is_trusted(header.from, header.incarnation)
@@ -840,13 +838,13 @@ impl Admission {
     }
 
     /// Returns a random id that changes at each restart of this role. It goes into the header of each datagram.
-    pub(crate) fn incarnation(&self) -> u32 {
+    pub fn incarnation(&self) -> u32 {
         tag_of(self.own.incarnation)
     }
 
     /// Handles a peer's notice that it has dropped a datagram from this role. The notice describes the peer's cluster
     /// configuration, so it shows how the two configurations differ.
-    pub(crate) fn on_notice(&mut self, notice: &Notice) {
+    pub fn on_notice(&mut self, notice: &Notice) {
         let Notice { here: sender, cluster } = notice;
         let own = self.peers.cluster().with_machine(self.peers.machine());
         if let Some(machine) = cluster.other_machine(&own) {
@@ -863,7 +861,7 @@ impl Admission {
     /// Handles a handshake whose header does not match this role's cluster configuration. The sender may have restarted
     /// with a different state machine. To find out, an admitted role sends it a handshake again. The sender then
     /// answers with a notice that describes its configuration.
-    pub(crate) fn on_foreign(&mut self, from: Party) {
+    pub fn on_foreign(&mut self, from: Party) {
         if self.is_admitted()
             && let Some(other) = self.others.get_mut(&from)
         {

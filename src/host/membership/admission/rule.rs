@@ -1,6 +1,6 @@
 //! Decides whether enough peers have confirmed that the journal of a starting leader or acceptor is up to date.
 //!
-//! A **role** is the leader or the acceptor of a member, and its **journal** is its write-ahead log. There is one rule
+//! There is one rule
 //! for the first start of a role, and one for restarts. The [parent module](super) gives the reasons.
 
 use std::collections::BTreeSet;

@@ -6,14 +6,13 @@
 //!
 //! # Terms
 //!
-//! - An **epoch** is the part of the log that one membership decides. A **Close** is the log entry that ends an epoch,
+//! - A **Close** is the log entry that ends an epoch,
 //!   and lists the members of the next.
 //! - An epoch is **released** once the cluster no longer needs the members of earlier epochs. Removed members may then
 //!   stop.
 //! - The **membership version** ([`Stage`]) is the number of the epoch, and whether it is released. It only grows.
 //! - A **tool** is an operator's command, such as `synod member add`. It sends gossip messages too: to run a
 //!   [preflight check](trials), to submit a Close, or to make the primary hand over.
-//! - The **primary** is the elected one among the leaders, like Raft's leader.
 //! - A **learner** is a member that follows the log, but does not vote and cannot become primary.
 //!
 //! # Rounds
@@ -156,13 +155,13 @@ impl Gossip {
     }
 
     /// Returns the membership with which the role starts: the one saved on disk, or else the initial one.
-    pub(crate) fn recall(&mut self, view: View<'_>) -> Membership {
+    pub fn recall(&mut self, view: View<'_>) -> Membership {
         self.loaded.take().unwrap_or_else(|| view.membership().clone())
     }
 
     /// Returns the Paxos actor's membership if it is newer than the host's. The host must switch to it before sending
     /// the actor's messages, because the host would otherwise lack the addresses of new members.
-    pub(crate) fn news_of_actor(view: View<'_>) -> Option<Membership> {
+    pub fn news_of_actor(view: View<'_>) -> Option<Membership> {
         let (epoch, is_released) = epoch_of_actor(view.state)?;
         if (epoch.number, is_released) > view.membership().stage() {
             Membership::of(epoch, is_released)
@@ -173,7 +172,7 @@ impl Gossip {
 
     /// Switches to a new membership, and returns this role's identity in it. Fails if the role has been removed, or if
     /// the cluster now uses a protocol version that this program does not support.
-    pub(crate) fn adopt(&mut self, membership: Membership, view: View<'_>) -> Result<Me, Stop> {
+    pub fn adopt(&mut self, membership: Membership, view: View<'_>) -> Result<Me, Stop> {
         let me = view.me;
         let own_role = self.find_own_role(&membership, me)?;
         let party = own_role.map_or(me.party(), |role| role.party);
@@ -241,8 +240,8 @@ impl Gossip {
         }
     }
 
-    /// Checks the invariants of this service, after an iteration of the host's event loop that started at `began`.
-    pub(crate) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+    /// Checks the invariants of this service, after a turn that started at `began`.
+    pub fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
         let mut peers = self.membership_versions.keys().chain(self.protocol_versions.keys());
         holds(peers.all(|peer| view.has_role(*peer)), "the gossip of a former member is kept")?;
         let is_timely = began <= self.next_round && self.interval <= MAX_INTERVAL;
@@ -278,12 +277,12 @@ fn log_new_epoch(membership: &Membership, view: View<'_>) {
 // Sending gossip.
 impl Gossip {
     /// Returns when the next round of gossip is due.
-    pub(crate) fn deadline(&self) -> Instant {
+    pub fn deadline(&self) -> Instant {
         self.next_round
     }
 
     /// Tells the observer if the primary has changed, and runs a round of gossip if one is due.
-    pub(crate) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
         self.report_primary(view);
         if view.now < self.next_round {
             return;
@@ -388,14 +387,14 @@ impl Gossip {
     }
 
     /// Sends the current membership to a client whose own copy is out of date.
-    pub(crate) fn update_client(&self, client: Origin, view: View<'_>, out: &mut Outbox) {
+    pub fn update_client(&self, client: Origin, view: View<'_>, out: &mut Outbox) {
         let epoch = Some(view.membership().epoch.clone());
         out.answer(client, Parcel::Gossip(GossipMessage { epoch, ..self.own_message(view) }));
     }
 
     /// Returns a hint for the operator while this role is not a member yet. The hint says what the role is waiting for:
     /// an answer from the cluster, or the command that adds the role.
-    pub(crate) fn invitation(&self, view: View<'_>) -> String {
+    pub fn invitation(&self, view: View<'_>) -> String {
         if self.membership_versions.is_empty() {
             let advice = advice(
                 Remedy::CompleteJoin,
@@ -418,7 +417,7 @@ impl Gossip {
     ///
     /// `silent` returns the acceptors that have stopped answering this role. It is called only if the message asks for
     /// the preflight check that precedes a change of membership.
-    pub(crate) fn hear(
+    pub fn hear(
         &mut self,
         origin: Origin,
         from: Party,

@@ -79,7 +79,7 @@ impl Connections {
     ) -> Vec<Vec<u8>> {
         let mut frames = Vec::new();
         let Some(connection) = self.connections.get_mut(&handle) else { return frames };
-        let news = connection.poll(&self.identities, now, &mut frames);
+        let news = connection.poll(&self.identities, &self.arriving_bytes, now, &mut frames);
         let address = connection.peer();
         if let Some(refusal) = news.refusal {
             output.report(address, refusal);
@@ -105,12 +105,12 @@ impl Connections {
             evicted = self.accepted.on_established(handle, (key.id, address.ip()));
         }
         if let Some(peer) = self.peers.get_mut(&address) {
-            peer.current = Some(handle);
+            peer.set_current(Some(handle));
             // A frame that still waits needs no copy, and a copy must not fall behind later frames.
             if let Some(frame) = peer.doubtful.take()
                 && peer.queue.bytes() == 0
             {
-                peer.queue.push(Lane::InOrder, frame);
+                peer.queue.push(Lane::Plain, frame);
             }
         }
         // An established connection that still works keeps its streams, and ends once it is idle.
@@ -205,7 +205,7 @@ impl Connections {
         let newest = others.filter(|(_, other)| other.phase == Phase::Established).last();
         let next = newest.map(|(other, _)| other);
         if let Some(peer) = self.peers.get_mut(&address) {
-            peer.current = next;
+            peer.set_current(next);
         }
     }
 

@@ -37,7 +37,7 @@ use super::handshakes::Handshakes;
 use super::ids::ConnectionIds;
 use super::initials::Initials;
 use super::knocks::Knocks;
-use super::queue::{Lane, MAX_WAIT, SendQueue, Ticket, Waiting};
+use super::queue::{Class, Lane, MAX_WAIT, QueuedFrame, SendQueue};
 use super::{Addressee, Output, Packets};
 use crate::env::earlier;
 use crate::membership::party::Party;
@@ -69,9 +69,17 @@ struct Peer {
     queue: SendQueue,
     /// A client's last small frame, if its connection was silent. The next connection sends it again: the client would
     /// otherwise turn to the next member, just as this one can be reached.
-    doubtful: Option<Waiting>,
+    doubtful: Option<QueuedFrame>,
     /// True once a frame was addressed to a member here. Only such a peer is dialled.
     is_member: bool,
+}
+
+impl Peer {
+    fn set_current(&mut self, current: Option<ConnectionHandle>) {
+        if std::mem::replace(&mut self.current, current) != current {
+            self.queue.end_windows();
+        }
+    }
 }
 
 pub struct Connections {
@@ -96,6 +104,8 @@ pub struct Connections {
     handshakes: Handshakes,
     accepted: Accepted,
     queued_bytes: Arc<AtomicUsize>,
+    /// The size of the large frames of clients that have arrived in part.
+    arriving_bytes: Arc<AtomicUsize>,
     /// When the last frame of at least [`LARGE_FRAME`] bytes was sent or received.
     large_frame_at: Option<Instant>,
     /// The packets that are being sent.
@@ -122,6 +132,7 @@ impl Connections {
             handshakes: Handshakes::new(now),
             accepted: Accepted::default(),
             queued_bytes: Arc::default(),
+            arriving_bytes: Arc::default(),
             large_frame_at: None,
             buffer: Vec::new(),
             settings,
@@ -167,7 +178,8 @@ impl Connections {
     pub(super) fn packets(&self, peer: &Addressee, now: Instant) -> Option<Packets> {
         let (_, connection) = self.current(self.best_way(peer, now)?)?;
         let path = connection.quic.stats().path;
-        Some(Packets { sent: path.sent_packets, lost: path.lost_packets })
+        let has_large_arrival = connection.has_large_arrival(now);
+        Some(Packets { sent: path.sent_packets, lost: path.lost_packets, has_large_arrival })
     }
 
     /// Queues a frame, and sends what congestion control allows. Fails like a full socket if too many frames wait.
@@ -175,7 +187,7 @@ impl Connections {
         &mut self,
         to: &Addressee,
         frame: &[u8],
-        ticket: Option<Ticket>,
+        class: Class,
         now: Instant,
         output: &mut dyn Output,
     ) -> io::Result<()> {
@@ -184,41 +196,41 @@ impl Connections {
         let is_of_client = Kind::of(frame).is_some() && sender(frame) == Some(Party::Client);
         let is_between_roles =
             matches!(to, Addressee::Role(..)) && self.settings.role.is_some() && !is_of_client;
-        let frame =
-            Waiting { bytes: Bytes::copy_from_slice(frame), needs_stream, ticket, since: now };
+        let (lane, ticket) = match class {
+            Class::Plain if is_between_roles && !needs_stream => (Lane::Prompt, None),
+            Class::Plain => (Lane::Plain, None),
+            Class::Watched(ticket) => (Lane::Plain, Some(ticket)),
+            Class::Live => (Lane::Live, None),
+            Class::Bulk => (Lane::Bulk, None),
+        };
+        let bytes = Bytes::copy_from_slice(frame);
+        let frame = QueuedFrame { bytes, needs_stream, ticket, since: now };
         let ways = self.open_ways(to, now, output)?;
         let (first, others) =
             ways.split_first().ok_or_else(|| io::Error::other("its name has no address"))?;
         for other in others {
             // The first way decides about the result.
-            let _ = self.push(*other, frame.clone(), is_between_roles, output);
+            let _ = self.push(*other, frame.clone(), lane, output);
         }
-        self.push(*first, frame, is_between_roles, output)
+        self.push(*first, frame, lane, output)
     }
 
     fn push(
         &mut self,
         address: SocketAddr,
-        frame: Waiting,
-        is_between_roles: bool,
+        frame: QueuedFrame,
+        lane: Lane,
         output: &mut dyn Output,
     ) -> io::Result<()> {
-        let Waiting { needs_stream, since: now, .. } = frame;
+        let QueuedFrame { needs_stream, since: now, .. } = frame;
         let is_doubtful = self.settings.role.is_none()
             && !needs_stream
             && self.current(address).is_some_and(|(_, it)| it.is_silent(self.silence(), now));
         let peer = self.peers.get_mut(&address).ok_or(io::ErrorKind::NotConnected)?;
         peer.queue.expire(now);
-        let lane = if needs_stream && Kind::of(&frame.bytes) == Some(Kind::Transfer) {
-            Lane::Bulk
-        } else if needs_stream
-            || !is_between_roles
-            || (frame.ticket.is_some() && peer.queue.is_congested())
-        {
-            Lane::InOrder
-        } else {
-            Lane::Prompt
-        };
+        if lane.has_windows() && peer.current.is_none() {
+            return Ok(());
+        }
         peer.doubtful = if is_doubtful { Some(frame.clone()) } else { None };
         if !peer.queue.push(lane, frame) {
             return Err(io::ErrorKind::WouldBlock.into());
@@ -295,7 +307,7 @@ impl Connections {
         let mut queued_bytes = 0;
         for (address, peer) in &self.peers {
             peer.queue.invariants()?;
-            queued_bytes += peer.queue.bytes();
+            queued_bytes += peer.queue.plain_bytes();
             let count = self.connections_to(*address).count();
             let is_bounded = (1..=MAX_PER_PEER).contains(&count) && count == peer.connections.len();
             holds(is_bounded, "a peer has no connection, or too many")?;
@@ -354,7 +366,7 @@ impl Connections {
     fn needs_stream(&mut self, frame: &[u8], now: Instant) -> bool {
         self.note_size(frame, now);
         let has_large_frames = self.large_frame_at.is_some_and(|at| now < at + MAX_WAIT);
-        frame.len() > SMALL_FRAME || (has_large_frames && Kind::of(frame) == Some(Kind::References))
+        frame.len() > SMALL_FRAME || (has_large_frames && Kind::of(frame) == Some(Kind::Log))
     }
 
     fn note_size(&mut self, frame: &[u8], now: Instant) {

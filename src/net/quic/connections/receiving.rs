@@ -244,7 +244,7 @@ impl Connections {
             && connection.phase == Phase::Established
             && let Some(peer) = self.peers.get_mut(&address)
         {
-            peer.current = Some(handle);
+            peer.set_current(Some(handle));
         }
     }
 }

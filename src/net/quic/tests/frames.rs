@@ -80,20 +80,20 @@ fn frames_that_get_no_answer_are_acknowledged_in_pairs_or_soon() {
 }
 
 #[test]
-fn heartbeats_overtake_proposals_and_these_overtake_snapshots() {
+fn heartbeats_go_first_and_proposals_share_a_link_with_a_snapshot() {
     let mut network = Network::new();
     let (one, other) = (network.member(1), network.member(2));
     network.time_to_reach(one, other);
-    let piece = [&b"....st"[..], &[0; 16_000]].concat();
-    for frame in [&piece[..], &[1; 20_000], &[2; 100]] {
+    for (size, class) in [(20_001, Class::Bulk), (20_000, Class::Live), (100, Class::Plain)] {
         for _ in 0..20 {
-            network.send(one, other, frame);
+            network.send_as(one, other, &vec![7; size], class.clone());
         }
     }
     network.pass(SECOND);
     let sizes: Vec<usize> = network.frames(other).iter().map(Vec::len).collect();
-    // The first piece has begun to leave before the proposals come.
-    assert_eq!(sizes, [&[100; 20][..], &[piece.len()], &[20_000; 20], &[piece.len(); 19]].concat());
+    assert_eq!((sizes.len(), &sizes[..20]), (60, &[100; 20][..]));
+    let proposals = sizes[20..40].iter().filter(|size| **size == 20_000).count();
+    assert!((7..=13).contains(&proposals), "{sizes:?}");
 }
 
 /// Small proposals come at several times the rate that the congestion window allows.
@@ -105,15 +105,12 @@ fn small_proposals_hold_up_neither_heartbeats_nor_an_earlier_large_frame() {
     network.pass(SECOND);
     network.frames(other);
     let propose = |network: &mut Network, count| {
-        (0..count).for_each(|_| _ = network.send(one, other, &[1; 1000]));
+        (0..count).for_each(|_| network.send_as(one, other, &[1; 1000], Class::Live));
     };
     propose(&mut network, 50);
-    network.send(one, other, &[2; 20_000]);
+    network.send_as(one, other, &[2; 20_000], Class::Live);
     propose(&mut network, 200);
-    let to = role_at(other);
-    network.with(one, |socket, now, output| {
-        socket.connections.send(&to, b"heartbeat", None, now, output).unwrap();
-    });
+    network.send_as(one, other, b"heartbeat", Class::Plain);
     network.pass(2 * SECOND);
     let sizes: Vec<usize> = network.frames(other).iter().map(Vec::len).collect();
     let place = |size| sizes.iter().position(|it| *it == size).expect("a frame is lost");

@@ -184,12 +184,21 @@ impl Network {
         let ticket = Ticket::default();
         let transit = ticket.watch();
         self.with(from, |socket, now, output| {
-            socket.connections.send(&to, frame, Some(ticket), now, output).map(|()| transit)
+            socket
+                .connections
+                .send(&to, frame, Class::Watched(ticket), now, output)
+                .map(|()| transit)
         })
     }
 
     fn send(&mut self, from: SocketAddr, to: SocketAddr, frame: &[u8]) -> Transit {
         self.try_send(from, role_at(to), frame).unwrap()
+    }
+
+    fn send_as(&mut self, from: SocketAddr, to: SocketAddr, frame: &[u8], class: Class) {
+        self.with(from, |socket, now, output| {
+            socket.connections.send(&role_at(to), frame, class, now, output).unwrap();
+        });
     }
 
     fn pass(&mut self, time: Duration) {
