@@ -8,7 +8,7 @@ use std::time::Duration;
 use synod_paxos::{Limits, Timing};
 
 use super::script::{MILLI, SECOND, Script, scenario};
-use crate::host::liveness::timeouts::ELECTION_SYNCS;
+use crate::host::liveness::disk_latency::ELECTION_SYNCS;
 use crate::model::simulation::Options;
 use crate::model::simulation::cluster::links::Noise;
 use crate::model::simulation::cluster::settings::{Machine, Settings};

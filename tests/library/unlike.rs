@@ -9,6 +9,7 @@ use super::script::{MILLI, NO_SNAPSHOTS, SECOND, Script, members, three_with};
 use crate::fixtures::common::{Cluster, first_request, three_members};
 use crate::fixtures::machines::{Diary, FULL, Sum, WELL};
 use crate::membership::party::Party;
+use crate::model::simulation::cluster::machines::{Features, Program};
 use crate::status::{Concerns, Report, StatusRequest};
 use crate::storage::snapshots::Transfer;
 use crate::*;
@@ -445,4 +446,33 @@ fn after_a_panic_the_primary_waits_no_longer_than_its_only_follower_applies_its_
     let took = cluster.now() - began;
     // It gives the silent leader a second more.
     assert!((6000 * MILLI..7200 * MILLI).contains(&took), "{took:?}");
+}
+
+/// Otherwise it would save its wrong state in a snapshot, and a restart would not mend it.
+#[test]
+fn a_leader_whose_commands_panic_the_second_time_differs_though_no_peer_remembers_them() {
+    let mut settings = members(3);
+    settings.program = Program::Fragile(Features::default());
+    settings.limits.snapshot = 2000;
+    let mut cluster = Script::new(settings);
+    cluster.elect(0);
+    cluster.members[2].machine.apply = 200 * MILLI;
+    for _ in 0..40 {
+        cluster.put();
+    }
+    cluster.pass(200 * MILLI);
+    (0..2).for_each(|member| cluster.restart(member));
+    cluster.pass(MILLI);
+    cluster.primary();
+    let since = |member| cluster.leader(member).executor().machine().skipped().since();
+    let remembered_from = since(0).min(since(1));
+    cluster.members[2].software.is_ailing = true;
+    cluster.until(|cluster| cluster.leader(2).executor().panics().0.iter().any(|it| it.again));
+    cluster.members[2].software.is_ailing = false;
+    cluster.members[2].machine.apply = Duration::ZERO;
+    cluster.pass(3 * SECOND);
+    let differs = concerns(&mut cluster, 2).differs;
+    assert!(differs.is_some_and(|at| at < remembered_from), "{differs:?} {remembered_from}");
+    cluster.restart(2);
+    cluster.finish();
 }

@@ -77,6 +77,8 @@ struct Panic {
 struct Local<'a> {
     /// The log positions whose commands this leader has skipped, because they panicked.
     skipped: &'a Skipped,
+    /// The first of them whose command had been applied before without a panic.
+    fickle: Option<Instance>,
     /// The first log position that this leader has not executed.
     end: Instance,
     /// True if this leader may still be replaying commands that it had executed before its restart.
@@ -378,8 +380,10 @@ impl Divergence {
         let name = view.me.name();
         let peers: Vec<Party> = view.other_leaders().collect();
         let electable: Vec<Party> = view.membership().electable().map(|role| role.party).collect();
+        let panics = view.leader().map(|leader| leader.executor().panics().0).unwrap_or_default();
         let local = Local {
             skipped,
+            fickle: panics.iter().filter(|panic| panic.again).map(|panic| panic.instance).min(),
             end: view.end(),
             is_replaying: view.lag.replays(now),
             peers: &peers,
@@ -446,7 +450,11 @@ impl Divergence {
     fn find_divergence(&self, local: &Local<'_>) -> Option<Instance> {
         let reports = self.reports.latest.values().filter(|report| !report.differs);
         let wrongly_skipped = reports
-            .filter_map(|report| first_difference(local, report))
+            .filter_map(|report| {
+                // A peer that has begun with a later snapshot cannot tell, but this leader has shown that the command works.
+                let unwitnessed = local.fickle.filter(|at| *at < report.skipped.since());
+                unwitnessed.or(first_difference(local, report))
+            })
             .filter(|at| self.is_unconfirmed_skip(local.skipped, *at));
 
         let executed = local.skipped.since()..local.end;
