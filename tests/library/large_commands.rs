@@ -91,6 +91,21 @@ fn a_command_that_takes_seconds_on_its_link_crosses_it_once_and_deposes_nobody()
     );
 }
 
+/// Heartbeats would wait in that queue if a whole congestion window left at once.
+#[test]
+fn large_commands_on_a_link_with_a_deep_queue_depose_nobody() {
+    let mut settings = taking(1 << 20, NO_SNAPSHOTS);
+    settings.network.uplink = Some(Uplink { megabits_per_second: 10, queue: 250 * MILLI });
+    let mut cluster = Script::new(settings);
+    cluster.elect(0);
+    let elections = cluster.elections().len();
+    for size in [100_000, 100_000, 100_000, 200_000, 200_000, 1 << 20, 200_000] {
+        assert_arrives_whole(&mut cluster, &command(size));
+        cluster.pass(SECOND);
+    }
+    assert_eq!(cluster.elections().len(), elections);
+}
+
 /// The vote takes longer to reach a candidate than any election timeout lasts.
 #[test]
 fn a_candidate_waits_for_a_large_vote_and_so_do_its_rivals() {
