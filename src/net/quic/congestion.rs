@@ -29,30 +29,42 @@ impl ControllerFactory for Config {
     }
 }
 
-/// Limits the window at the beginning of a **flight**, which lasts from when about an initial window is in flight until the
+/// Limits the window at the beginning of a **flight**, which lasts from when half an initial window is in flight until the
 /// next pause.
 #[derive(Clone, Copy, Debug)]
 struct Burst {
-    /// The limit, in bytes. Each acknowledged byte raises it, as in a slow start.
+    /// The limit, in bytes. Each acknowledged byte of a flight raises it, as in a slow start.
     limit: u64,
-    /// The most bytes that this flight has had in flight.
+    /// The most bytes that this flight has had in flight; zero between flights.
     peak: u64,
     /// The longest time that one of its packets has spent in queues.
     queued: Duration,
-    /// How long they may.
-    tolerated: Duration,
+    /// The shortest round trip since the last flight. quinn's own minimum never rises, although routes change.
+    round_trip: Duration,
 }
 
 impl Default for Burst {
     fn default() -> Self {
-        Burst { limit: u64::MAX, peak: 0, queued: Duration::ZERO, tolerated: BURST_DELAY }
+        Burst { limit: u64::MAX, peak: 0, queued: Duration::ZERO, round_trip: Duration::MAX }
     }
 }
 
 impl Burst {
+    /// Records an acknowledged packet. Returns true if it has waited in a queue.
+    fn on_ack(&mut self, bytes: u64, round_trip: Duration) -> bool {
+        self.round_trip = self.round_trip.min(round_trip);
+        let queued = round_trip - self.round_trip;
+        if self.peak > 0 {
+            self.limit = self.limit.saturating_add(bytes);
+            self.queued = self.queued.max(queued);
+        }
+        queued > self.round_trip / 8
+    }
+
     /// Sets the limit to the bytes that would have queued for the tolerated time.
     fn end_flight(&mut self, initial_window: u64) {
-        let factor = self.tolerated.div_duration_f64(self.queued.max(Duration::from_micros(1)));
+        let tolerated = self.round_trip.saturating_add(BURST_DELAY);
+        let factor = tolerated.div_duration_f64(self.queued.max(Duration::from_micros(1)));
         let limit = ((self.peak as f64 * factor) as u64).max(initial_window);
         *self = Burst { limit, ..Burst::default() };
     }
@@ -67,7 +79,7 @@ struct Congestion {
 impl Controller for Congestion {
     fn on_sent(&mut self, now: Instant, bytes: u64, last_packet: u64) {
         self.in_flight += bytes;
-        if self.in_flight + bytes >= self.initial_window() {
+        if self.in_flight >= self.initial_window() / 2 {
             self.burst.peak = self.burst.peak.max(self.in_flight);
         }
         self.cubic.on_sent(now, bytes, last_packet);
@@ -81,16 +93,11 @@ impl Controller for Congestion {
         is_idle: bool,
         rtt: &RttEstimator,
     ) {
-        let queued = now.saturating_duration_since(sent).saturating_sub(rtt.min());
         // If packets queue on the way, the link is the limit, and sending them sooner would only lose some.
-        let has_headroom = queued > rtt.min() / 8 || self.window() >= HEADROOM * self.in_flight;
+        let has_queued = self.burst.on_ack(bytes, now.saturating_duration_since(sent));
+        let has_headroom = has_queued || self.window() >= HEADROOM * self.in_flight;
         let is_large_enough = is_idle && has_headroom || self.burst.limit < self.cubic.window();
         self.cubic.on_ack(now, sent, bytes, is_large_enough, rtt);
-        if self.burst.peak > 0 {
-            self.burst.limit = self.burst.limit.saturating_add(bytes);
-            self.burst.queued = self.burst.queued.max(queued);
-            self.burst.tolerated = BURST_DELAY + rtt.min();
-        }
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, is_idle: bool, largest: Option<u64>) {
@@ -123,5 +130,28 @@ impl Controller for Congestion {
 
     fn into_any(self: Box<Self>) -> Box<dyn Any> {
         self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the limit after a flight of 100,000 bytes whose packets take these round trips, in milliseconds.
+    fn limit_after(burst: &mut Burst, round_trips: [u64; 2]) -> u64 {
+        burst.peak = 100_000;
+        for millis in round_trips {
+            burst.on_ack(50_000, Duration::from_millis(millis));
+        }
+        burst.end_flight(12_000);
+        burst.limit
+    }
+
+    #[test]
+    fn a_burst_follows_the_queue_of_the_last_flight_also_after_a_change_of_route() {
+        let burst = &mut Burst::default();
+        assert_eq!(limit_after(burst, [2, 86]), 50_000);
+        assert_eq!(limit_after(burst, [2, 2000]), 12_000);
+        assert_eq!(limit_after(burst, [80, 95]), 800_000);
     }
 }
