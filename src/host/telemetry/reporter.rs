@@ -157,14 +157,14 @@ impl Reporter {
         Ok(metrics.entry(key).or_insert(new).metric.clone())
     }
 
-    pub fn findings(&self) -> Vec<RoleFinding> {
+    pub(crate) fn findings(&self) -> Vec<RoleFinding> {
         let mut findings: Vec<RoleFinding> = self.lock().findings.values().cloned().collect();
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.state));
         findings.truncate(MAX_FINDINGS);
         findings
     }
 
-    pub fn series(&self) -> Vec<Series> {
+    pub(crate) fn series(&self) -> Vec<Series> {
         self.lock().metrics.values().cloned().collect()
     }
 
