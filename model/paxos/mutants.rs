@@ -617,7 +617,7 @@ fn page_of_votes(learner: &Learner, from: Instance, _: Instance, _: usize) -> Bl
 
 fn answer_at_once(executor: &Executor, id: RequestId) -> Option<Message> {
     let position = executor.applied().len() as u64;
-    let done = Done { instance: Instance(position), position, answer: Answer::Reply([].into()) };
+    let done = Done { instance: Instance(position), position, answer: Answer::TooLong(0) };
     (PAXOS.answer)(executor, id).or(Some(Message::Reply { id, done }))
 }
 
@@ -627,7 +627,7 @@ fn answer_as_proposed(state: &leader::State, id: RequestId, primary: Option<Lead
     let Some(Vote { instance, .. }) = open.iter().flat_map(Batch::votes).find(is_it) else {
         return (PAXOS.abandoned)(state, id, primary);
     };
-    let (position, answer) = (state.executor().count(), Answer::Reply([].into()));
+    let (position, answer) = (state.executor().count(), Answer::TooLong(0));
     Message::Reply { id, done: Done { instance, position, answer } }
 }
 

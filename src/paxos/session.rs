@@ -436,7 +436,7 @@ impl Session {
         let idle = self.is_idle();
         match message {
             // A stored log has only some pieces under this name.
-            Message::Reply { id, done } if done.answer == INCOMPLETE => {
+            Message::Reply { id, done } if done.answer == INCOMPLETE && self.is_large(id) => {
                 self.settle(id, Outcome::Rejected(Rejected::NoRoom), asking);
             }
             Message::Reply { id, done } => self.settle(id, Outcome::Done(done), asking),
@@ -449,6 +449,11 @@ impl Session {
             _ => {}
         }
         self.go_on(idle, asking);
+    }
+
+    /// Returns true for a request that version 0.1 would have sent in pieces.
+    fn is_large(&self, id: RequestId) -> bool {
+        self.sent.get(&id).is_some_and(|sent| sent.payload.len() > MAX_COMMAND)
     }
 
     /// The retry timer has expired. Requests that have been unanswered since the last retry go to
