@@ -76,6 +76,17 @@ fn a_command_that_looks_like_a_piece_is_applied_as_it_is_also_after_a_restart() 
 }
 
 #[test]
+fn the_pieces_in_a_stored_log_are_joined_at_all_members() {
+    let settings = Settings { past: 2, has_stored_pieces: true, ..taking(100_000, NO_SNAPSHOTS) };
+    let mut cluster = Script::new(settings);
+    cluster.until(|cluster| cluster.leaders().filter(|it| it.executor().count() >= 2).count() == 3);
+    for leader in cluster.leaders() {
+        let Sizes(sizes) = leader.executor().machine().downcast_ref().unwrap();
+        assert_eq!(sizes[0], (MAX_COMMAND + 800).to_string());
+    }
+}
+
+#[test]
 fn a_command_that_takes_seconds_on_its_link_crosses_it_once_and_deposes_nobody() {
     const SIZE: usize = 1 << 20;
     let mut cluster = on_slow_link(SIZE);

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_machine::kv::KvCommand;
-use synod_paxos::pieces::Payload;
+use synod_paxos::pieces::{Label, Payload, Piece};
 use synod_paxos::{
     Answer, AnyStateMachine, Command, Context, Decree, Done, Instance, Outcome, RequestId,
 };
@@ -322,10 +322,12 @@ impl Applied {
     }
 }
 
-/// Reads a log as a state machine gets it, in the plainest way: with its time, and without marks.
+/// Reads a log as a state machine gets it, in the plainest way: with its time, without marks, and with pieces joined.
 #[derive(Debug, Default)]
 pub(crate) struct PlainLog {
     millis: u64,
+    /// The bytes at each offset of the commands whose last piece has not come.
+    pieces: BTreeMap<Label, BTreeMap<usize, Vec<u8>>>,
 }
 
 impl PlainLog {
@@ -339,8 +341,24 @@ impl PlainLog {
         let command = decree.command()?;
         self.millis = self.millis.max(command.view().time().unwrap_or_default());
         let context = is_applied.then(|| Context::new(at, Duration::from_millis(self.millis)))?;
-        let Payload::Command(payload) = Payload::decode(&command.payload) else { return None };
-        Some((context, Command { payload: payload.into(), ..command.clone() }))
+        let payload = match Payload::decode(&command.payload) {
+            Payload::Command(payload) => payload.into(),
+            Payload::Piece(piece) => self.join(piece)?.into(),
+        };
+        Some((context, Command { payload, ..command.clone() }))
+    }
+
+    /// Returns the whole command if this is its last piece, and none is missing.
+    fn join(&mut self, piece: Piece<'_>) -> Option<Vec<u8>> {
+        self.pieces.entry(piece.label).or_default().insert(piece.offset, piece.bytes.to_vec());
+        if !piece.is_last() {
+            return None;
+        }
+        let mut whole = Vec::new();
+        for (offset, bytes) in self.pieces.remove(&piece.label)? {
+            whole.extend(bytes.get(whole.len().checked_sub(offset)?..)?);
+        }
+        Some(whole)
     }
 }
 

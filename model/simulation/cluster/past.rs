@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use synod_machine::kv::KvCommand;
 use synod_paxos::learner::Learner;
+use synod_paxos::limits::MAX_COMMAND;
+use synod_paxos::pieces::{Payload, Piece};
 use synod_paxos::{
     AnyStateMachine, Ballot, ClientId, Command, Decree, Instance, LeaderId, Record, RequestId,
     Retention, Snapshot, Vote,
@@ -43,6 +45,11 @@ pub struct Backup {
     pub first: Instance,
 }
 
+/// Returns a command that needs two pieces.
+fn large_command() -> Vec<u8> {
+    (0..MAX_COMMAND as u64 / 8 + 100).flat_map(|index| (!index).to_be_bytes()).collect()
+}
+
 impl Past {
     /// Creates this number of puts, for which acceptors have voted.
     pub fn of_votes(count: u64) -> Self {
@@ -62,6 +69,11 @@ impl Past {
         machine: &AnyStateMachine,
     ) -> io::Result<Self> {
         let mut past = Past::of_votes(settings.past);
+        if settings.has_stored_pieces {
+            for (index, command) in past.commands.iter_mut().take(2).enumerate() {
+                command.payload = Piece::of(&large_command(), (0, 0), MAX_COMMAND, index);
+            }
+        }
         if settings.begins_with_backup {
             past.backup = Some(past.back_up(config, machine)?);
         }
@@ -125,13 +137,19 @@ impl Past {
 
     /// Returns the requests for the commands. Their outcome is unknown, because leaders may choose no-ops instead.
     pub fn requests(&self) -> impl Iterator<Item = Exchange> {
-        self.commands.iter().map(|command| Exchange {
-            client: 0,
-            command: command.payload.to_vec(),
-            asked: 0,
-            answered: 0,
-            id: Some(command.id),
-            told: Told::Unknown,
+        self.commands.iter().filter_map(|command| {
+            let whole = match Payload::decode(&command.payload) {
+                Payload::Command(whole) => whole.to_vec(),
+                Payload::Piece(piece) => piece.is_last().then(large_command)?,
+            };
+            Some(Exchange {
+                client: 0,
+                command: whole,
+                asked: 0,
+                answered: 0,
+                id: Some(command.id),
+                told: Told::Unknown,
+            })
         })
     }
 

@@ -61,6 +61,8 @@ pub struct Settings {
     pub past: u64,
     /// True if these commands are in a backup with which the cluster begins, and not in the votes of its acceptors.
     pub begins_with_backup: bool,
+    /// True if the first two of them are the pieces of a large command, as version 0.1 has stored it.
+    pub has_stored_pieces: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -209,6 +211,7 @@ impl Settings {
             queue: QUEUE,
             past: 0,
             begins_with_backup: false,
+            has_stored_pieces: false,
         }
     }
 

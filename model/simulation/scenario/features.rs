@@ -156,6 +156,7 @@ fn draw_store(random: &mut Rng, theme: Theme, cluster: &mut Settings, load: &mut
         has_large: one_in(random, if is_plain || is_minimal { 10 } else { 4 }),
         own: None,
     };
+    cluster.has_stored_pieces = load.mix.has_large && cluster.past > 0;
 }
 
 fn draw_pace(random: &mut Rng, theme: Theme) -> Pace {
