@@ -6,10 +6,12 @@ use synod_paxos::limits::{LARGEST_COMMAND, MAX_COMMAND};
 use synod_paxos::pieces::Piece;
 use synod_paxos::{Answer, Instance};
 
-use super::script::{MILLI, NO_SNAPSHOTS, SECOND, Script, three_with};
+use super::script::{MILLI, NO_SNAPSHOTS, SECOND, Script, scenario, three_with};
 use crate::fixtures::machines::Sizes;
+use crate::model::simulation::Options;
 use crate::model::simulation::clients::client::Pace;
 use crate::model::simulation::cluster::settings::{Settings, Uplink};
+use crate::model::simulation::scenario::Scenario;
 use crate::storage::journal::segment::segment_for;
 
 fn command(size: usize) -> Vec<u8> {
@@ -139,7 +141,10 @@ fn a_candidate_waits_for_a_large_vote_and_so_do_its_rivals() {
 #[ignore = "slow: .ci/deep runs it"]
 fn the_largest_command_reaches_a_member_that_was_down_and_outlasts_a_restart_of_all() {
     for snapshot in [NO_SNAPSHOTS, 1 << 20] {
-        let mut cluster = Script::new(taking(LARGEST_COMMAND, snapshot));
+        // The checkers must not take this machine for the key-value store.
+        let queries = Some([].into());
+        let scenario = Scenario { queries, ..scenario(taking(LARGEST_COMMAND, snapshot)) };
+        let mut cluster = Script::of(&scenario, Options::default());
         cluster.elect(0);
         cluster.kill(2);
         for _ in 0..2 {
