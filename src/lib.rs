@@ -139,7 +139,7 @@ pub use self::{
     membership::party::RoleKind,
     net::pump::End,
     status::{AcceptorStatus, LeaderStatus, Noticed, RoleStatus, SlowDisk, Status, StoreStatus},
-    storage::disk_machine::{DiskError, DiskMachine},
+    storage::disk_machine::{DiskError, DiskMachine, DiskSync},
     storage::journal::disk::Recovered,
     wire::certificates::Certificates,
 };

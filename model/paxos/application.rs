@@ -36,6 +36,8 @@ pub enum Kept {
     InMemory,
     /// A crash leaves the state that it had at its last flush, which may be ahead of the snapshot or behind it.
     OnDisk,
+    /// The same, and snapshots have no copy of it.
+    OwnSnapshot,
 }
 
 /// Lists the instance and the size of each command that it gets. A read returns the list.
@@ -44,10 +46,9 @@ pub struct Tally(Vec<[u64; 2]>);
 
 impl Kept {
     pub(super) fn machine(self) -> AnyStateMachine {
-        AnyStateMachine::of(
-            Box::new(Tally::default()),
-            (self == Kept::OnDisk).then_some(Instance(0)),
-        )
+        let applied = (self != Kept::InMemory).then_some(Instance(0));
+        AnyStateMachine::of(Box::new(Tally::default()), applied)
+            .with_own_snapshot(self == Kept::OwnSnapshot)
     }
 }
 

@@ -237,8 +237,14 @@ impl Observed<'_> {
             Role::Leader(leader) => {
                 if topics.contains(&Topic::Snapshots) {
                     let saved = self.storage.iter().flat_map(|storage| &storage.0);
+                    let on_disk = saved.clone().rev().find_map(|record| match record {
+                        Record::Machine(machine) => Some(&**machine),
+                        _ => None,
+                    });
                     facts.extend(saved.filter_map(|record| match record {
-                        Record::Snapshot(snapshot) => Some(Fact::Kept(leader.me, snapshot.clone())),
+                        Record::Snapshot(snapshot) if snapshot.is_whole_with(on_disk) => {
+                            Some(Fact::Kept(leader.me, snapshot.clone()))
+                        }
                         _ => None,
                     }));
                 }

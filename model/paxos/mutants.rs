@@ -871,7 +871,7 @@ const ON_DISK: Mutant = Mutant {
     ..SOUND
 };
 
-pub static APPLICATIONS: [Mutant; 13] = [
+pub static APPLICATIONS: [Mutant; 14] = [
     Mutant {
         name: "backlog-skipped",
         fault: "a leader skips the commands for which a step has no time",
@@ -956,6 +956,14 @@ pub static APPLICATIONS: [Mutant; 13] = [
         name: "disk-behind-goes-on",
         fault: "a state machine on disk goes on after the snapshot, although it has lost commands from before",
         rules: Rules { outlasts: |_, _| true, ..PAXOS },
+        ..ON_DISK
+    },
+    Mutant {
+        name: "trim-before-sync",
+        fault: "a state machine that is its own snapshot is not synced before the log is trimmed",
+        rules: Rules { syncs_machine: |_| false, ..PAXOS },
+        system: "member-own-snapshot",
+        property: "what is trimmed is kept",
         ..ON_DISK
     },
     Mutant {

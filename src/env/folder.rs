@@ -126,6 +126,11 @@ pub trait FileSystem: Debug + Send + Sync {
 
     /// Opens the folder of a state machine on disk. A missing folder is created as by [`create`](FileSystem::create).
     fn open_tree(&self, path: &Path) -> io::Result<Arc<dyn Tree>>;
+
+    /// Returns the [root](Tree::root) of that tree, and changes nothing. It may not exist.
+    fn root_of_tree(&self, path: &Path) -> PathBuf {
+        path.to_owned()
+    }
 }
 
 #[derive(Clone, Copy, Debug)]

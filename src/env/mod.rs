@@ -231,6 +231,11 @@ impl Environment {
         self.files.open_tree(path)
     }
 
+    /// See [`FileSystem::root_of_tree`].
+    pub fn root_of_tree(&self, path: &Path) -> std::path::PathBuf {
+        self.files.root_of_tree(path)
+    }
+
     pub fn is_folder(&self, path: &Path) -> bool {
         self.files.is_folder(path)
     }

@@ -42,6 +42,22 @@ pub trait Tree: Debug + Send + Sync {
     }
 }
 
+/// Copies all that is below one folder to another, which is created if it is missing.
+pub fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let copy = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy_folder(&entry.path(), &copy)?;
+        } else {
+            // `fs::copy` would keep the permissions of a disk that is read-only.
+            io::copy(&mut File::open(entry.path())?, &mut File::create(copy)?)?;
+        }
+    }
+    Ok(())
+}
+
 /// The tree of a member, which must survive a power cut.
 #[derive(Debug)]
 pub struct DurableTree {

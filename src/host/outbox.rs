@@ -150,8 +150,10 @@ impl Outbox {
         for effect in effects {
             match effect {
                 Effect::Save(Storage(records)) => {
-                    // A snapshot does not go into the journal. It has its own file, which is already durable.
-                    let is_for_journal = |record: &Record| !matches!(record, Record::Snapshot(_));
+                    // A snapshot and its state machine have their own files, which are already durable.
+                    let is_for_journal = |record: &Record| {
+                        !matches!(record, Record::Snapshot(_) | Record::Machine(_))
+                    };
                     self.records.extend(records.into_iter().filter(is_for_journal));
                 }
                 Effect::Send(to, message) => self.messages.push((to, message)),

@@ -307,7 +307,7 @@ impl<'a> Installation<'a> {
         let cannot = |words| {
             io::Error::other(format!(
                 "the state machine does not open: {words}. If the disk is full, make room. If the machine's files are \
-                 damaged, remove this folder: the member fills it again"
+                 damaged, remove this folder: the member fills it again, from its snapshots or from another member"
             ))
         };
         let opened = self
@@ -394,7 +394,7 @@ impl<'a> Installation<'a> {
             file => file?,
         };
         let first = snapshots.first(&file, state)?;
-        snapshots.put(&first, None)?;
+        snapshots.put_first(&first)?;
         Ok(Some(first))
     }
 

@@ -15,6 +15,7 @@ use crate::host::machine::divergence::Divergence;
 use crate::membership::Membership;
 use crate::membership::identity::ClusterIdentity;
 use crate::membership::party::{ROLE_KINDS, RoleKind};
+use crate::storage::disk_machine::{self, Home, OnDisk};
 use crate::storage::epoch;
 use crate::storage::journal::disk::{JournalError, records};
 use crate::storage::journal::identity::{Label, PANICS};
@@ -106,7 +107,15 @@ impl StoppedMember {
     ) -> Result<Option<Arc<Snapshot>>, MemberError> {
         let path = self.data.join(RoleKind::Leader.name());
         let snapshots = SnapshotDir::new(&self.environment, &path, &self.cluster, machine);
-        let last = if self.environment.is_folder(&path) { snapshots.last() } else { Ok(None) };
+        let last = if !self.environment.is_folder(&path) {
+            Ok(None)
+        } else if snapshots.has_checkpoints()
+            && let Some(copy) = self.copy_of_machine(machine)?
+        {
+            snapshots.last_with(&copy)
+        } else {
+            snapshots.last()
+        };
         let last = last.map_err(|error| match error {
             LastStateError::Folder(source) => MemberError::Folder { path, source },
             LastStateError::File(_, SnapshotError::Outdated(outdated)) => {
@@ -129,6 +138,27 @@ impl StoppedMember {
             (last, _) => last,
         };
         Ok(last.map(|stored| stored.snapshot))
+    }
+
+    /// Opens a copy of the member's state machine, if that is its own snapshot, and its folder is there.
+    fn copy_of_machine(
+        &self,
+        machine: &AnyStateMachine,
+    ) -> Result<Option<AnyStateMachine>, MemberError> {
+        let path = self.environment.root_of_tree(&self.data.join(disk_machine::FOLDER));
+        let Some(unopened) = OnDisk::of(machine) else { return Ok(None) };
+        if !machine.is_own_snapshot() || !path.exists() {
+            return Ok(None);
+        }
+        let copy =
+            Home::copy_of(&path).and_then(|home| unopened.open_at(home).map_err(io::Error::other));
+        copy.map(Some).map_err(|error| {
+            let words = format!(
+                "cannot open a copy of it below {}: {error}",
+                std::env::temp_dir().display()
+            );
+            MemberError::Folder { path, source: io::Error::other(words) }
+        })
     }
 
     /// What the leader knows about the panics of its state machine.

@@ -49,6 +49,9 @@ pub const WINDOW_BYTES: usize = 8 << 20;
 /// other leaders.
 pub const KEPT_BYTES: u64 = 8 << 20;
 
+/// A leader whose state machine is its own snapshot keeps so many times as much, because it has no increments.
+pub const KEPT_FACTOR: u64 = 4;
+
 /// While a primary writes a snapshot, its log may reach twice the size of a full state machine,
 /// plus this many bytes.
 pub const LOG_SLACK: u64 = 64 << 20;

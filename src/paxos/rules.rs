@@ -247,6 +247,9 @@ pub struct Rules {
     /// Whether a state machine on disk takes the place of the one in a snapshot, given where their commands end. It
     /// must not lack a command, because the log goes on after the snapshot (Ongaro 5.2).
     pub outlasts: fn(own: Instance, snapshots: Instance) -> bool,
+    /// Whether the state machine of a snapshot is synced before the snapshot counts as durable. One that is its own
+    /// snapshot must be, because nothing else has its commands once the log is trimmed (Ongaro 5.2).
+    pub syncs_machine: fn(is_own_snapshot: bool) -> bool,
     /// The requests that a candidate repeats after a timeout: those for the pages that count as lost (PMS 2.1, where
     /// messages can be lost).
     pub asks_again: fn(&mut PromisePages, Instance, &Learner, u32) -> Vec<PageRequest>,
@@ -349,6 +352,7 @@ pub const PAXOS: Rules = Rules {
     is_joined: |come, all| come == all,
     has_command: |instance, applied| instance < applied,
     outlasts: |own, snapshots| own >= snapshots,
+    syncs_machine: |is_own_snapshot| is_own_snapshot,
     asks_again: PromisePages::on_timeout,
     takes_page: PromisePages::receive,
     enqueue: CommandQueue::push_back,

@@ -45,5 +45,6 @@ mod snapshots;
 mod speed;
 mod stalls;
 mod stories;
+mod synced;
 mod unlike;
 mod versions;

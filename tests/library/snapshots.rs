@@ -484,10 +484,10 @@ fn a_damaged_snapshot_is_fetched_again_soon_and_then_after_longer_pauses() {
     let mut pair = Pair::new();
     let (name, _) = pair.giver_disk.files().pop_first().unwrap();
     pair.giver_disk.corrupt(&name, |bytes| bytes[1000] ^= 1);
-    assert!(!pair.giver.has_damaged_file());
+    assert!(!pair.giver.wants_state());
     let attempts = pair.run(5);
     assert_eq!((attempts.fetches, attempts.failures), (6, 6));
-    assert!(pair.giver.has_damaged_file(), "the sender is told");
+    assert!(pair.giver.wants_state(), "the sender is told");
     pair.giver_disk.corrupt(&name, |bytes| bytes[1000] ^= 1);
     assert!(pair.run(5).is_restored);
 }
@@ -498,7 +498,7 @@ fn a_wrong_bit_that_makes_an_absurd_version_is_damage() {
     let (name, _) = pair.giver_disk.files().pop_first().unwrap();
     pair.giver_disk.corrupt(&name, |bytes| bytes[6] ^= 4);
     pair.run(5);
-    assert!(pair.giver.has_damaged_file(), "the sender is told");
+    assert!(pair.giver.wants_state(), "the sender is told");
 }
 
 #[test]

@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use rusqlite::limits::Limit;
 pub use rusqlite::types::Value;
 use rusqlite::{Connection, Error};
-use synod::{Context, DiskError, DiskMachine, Instance};
+use synod::{Context, DiskError, DiskMachine, DiskSync, Instance};
 
 pub use self::command::command;
 use self::rules::Guard;
@@ -44,6 +44,14 @@ pub struct View(pub Arc<Mutex<Sqlite>>);
 impl View {
     fn lock(&self) -> Result<MutexGuard<'_, Sqlite>, DiskError> {
         Ok(self.0.lock().map_err(|_| "a reader has panicked")?)
+    }
+
+    /// Makes all transactions so far durable. SQLite itself syncs the database before it starts its write-ahead log again.
+    /// It has no locks on that log, so closing the file releases none.
+    fn sync(&self) -> Result<(), DiskError> {
+        let folder = &self.lock()?.folder;
+        File::open(folder.join(WAL_FILE))?.sync_all()?;
+        Ok(File::open(folder)?.sync_all()?)
     }
 }
 
@@ -120,6 +128,7 @@ impl Sqlite {
 impl DiskMachine for Sqlite {
     const NAME: &str = "sqlite";
     const VERSION: u32 = 1;
+    const SYNC: Option<DiskSync<View>> = Some(View::sync);
     type View = View;
 
     fn applied(&self) -> Result<Instance, DiskError> {

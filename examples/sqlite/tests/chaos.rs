@@ -11,7 +11,7 @@ use std::process::{Command, ExitCode};
 use std::{env, fs};
 
 use synod::lab::{Chaos, Program, run_member};
-use synod::{AnyStateMachine, ClusterConfig, Context, DiskError, DiskMachine, Instance};
+use synod::{AnyStateMachine, ClusterConfig, Context, DiskError, DiskMachine, DiskSync, Instance};
 use synod_sqlite::{Sqlite, View};
 
 /// Gets no new pages while its file `full` exists, which it renames to `stopped` when that hurts.
@@ -20,6 +20,7 @@ struct Cramped(Sqlite, std::path::PathBuf);
 impl DiskMachine for Cramped {
     const NAME: &str = Sqlite::NAME;
     const VERSION: u32 = Sqlite::VERSION;
+    const SYNC: Option<DiskSync<View>> = Sqlite::SYNC;
     type View = View;
 
     fn apply(&mut self, context: Context, command: &[u8]) -> Result<Vec<u8>, DiskError> {

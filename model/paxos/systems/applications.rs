@@ -44,7 +44,7 @@ const NO_COMMANDS: &[LeftOut] = no_clients_and![
 const ONE_LEADER: &[LeftOut] =
     &[NONE_REJECTED, NONE_UNKNOWN, ALONE, NONE_FINAL, NONE_TRUE, NONE_OVER];
 
-pub(super) static APPLICATIONS: [System; 15] = [
+pub(super) static APPLICATIONS: [System; 17] = [
     System {
         name: "member-local-read",
         about: "a client reads from the state of a follower",
@@ -226,6 +226,40 @@ pub(super) static APPLICATIONS: [System; 15] = [
         also: &["a machine has each command once", "a reply is not kept"],
         left_out: ONE_LEADER,
         states: 33_309_706,
+        ..SYSTEM
+    },
+    System {
+        name: "member-own-snapshot",
+        about: "a leader whose state machine is its own snapshot trims the log, crashes, and campaigns again",
+        bounds: Bounds {
+            leaders: &[with(&[Heartbeat, Snapshot], founder(&[1], 2))],
+            instances: 2,
+            rounds: 2,
+            snapshot: 1,
+            tally: Some(Kept::OwnSnapshot),
+            crashes: crash_of(&["L1"]),
+            ..ONE
+        },
+        also: &[TRIMS, "a machine has each command once"],
+        left_out: no_clients_and![ALONE, NONE_FINAL, NONE_TRUE, NONE_OVER],
+        states: 10_459,
+        ..SYSTEM
+    },
+    System {
+        name: "member-own-snapshot-fetched",
+        about: "a follower whose state machine is its own snapshot crashes, and takes the state of a primary that has restarted",
+        bounds: Bounds {
+            leaders: &[with(&[Heartbeat, Snapshot], founder(&[1], 1)), with(&[Snapshot], LISTENER)],
+            instances: 1,
+            rounds: 2,
+            snapshot: 1,
+            tally: Some(Kept::OwnSnapshot),
+            crashes: Crashes { who: &["L1", "L2"], total: 2 },
+            ..ONE
+        },
+        also: &[TRIMS, "a machine has each command once"],
+        left_out: no_clients_and![NONE_FINAL, NONE_TRUE, NONE_OVER],
+        states: 1_249_203,
         ..SYSTEM
     },
     System {

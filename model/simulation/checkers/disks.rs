@@ -12,6 +12,7 @@ use super::ledger::Claim;
 use crate::config::ClusterConfig;
 use crate::env::Environment;
 use crate::env::buggify::{Buggify, Site};
+use crate::env::tree::copy_folder;
 use crate::member::rescue::{RescueError, Rescued};
 use crate::member::{Installation, MemberError, PreparedRole, StartError};
 use crate::membership::party::RoleKind;
@@ -241,7 +242,16 @@ impl<'a> Home<'a> {
         for (kind, disk) in copies {
             disks.mount(&data.join(kind.name()), disk);
         }
-        Ok(environment(&VirtualClock::default(), 0, &disks).under_test(self.buggify))
+        let environment = environment(&VirtualClock::default(), 0, &disks);
+        // Any other state machine must come back from the snapshots alone.
+        if self.machine.is_own_snapshot()
+            && copies.iter().any(|(kind, _)| *kind == RoleKind::Leader)
+            && let Some(folder) = self.member.machine_folder()
+        {
+            let tree = environment.open_tree(&data).map_err(Failure::new)?;
+            copy_folder(&folder, tree.root()).map_err(Failure::new)?;
+        }
+        Ok(environment.under_test(self.buggify))
     }
 
     fn restart(&self, role: &Role, copy: &Disk) -> Result<Restarted, Failure> {

@@ -84,6 +84,13 @@ impl FileChecker {
         }
         let names = role.disk.file_names();
         let full = ends(&names, PREFIX);
+        if cluster.settings.program.features().can_sync {
+            let keeps_old =
+                !full.is_empty() || ends(&names, CHECKPOINT_PREFIX).len() > KEPT_CHECKPOINTS;
+            if keeps_old && !role.disk.has_flaked() && !role.disk.has_failed_removal() {
+                fail!("{} keeps files that nobody needs: {}", role.party, names.join(", "));
+            }
+        }
         let (Some(&oldest), Some(&newest)) = (full.first(), full.last()) else { return Ok(()) };
         let has_new_full =
             self.last_full.insert(turn.place, newest).is_some_and(|last| last < newest);

@@ -225,6 +225,10 @@ impl FileSystem for Disks {
         Ok(self.machine_folder.get_or_init(|| created).clone())
     }
 
+    fn root_of_tree(&self, _: &Path) -> PathBuf {
+        self.machine_folder.get().map(|folder| folder.root().to_owned()).unwrap_or_default()
+    }
+
     fn is_folder(&self, path: &Path) -> bool {
         self.all().keys().any(|known| known.starts_with(path))
     }

@@ -204,11 +204,11 @@ mod tests {
         }
     }
 
-    /// The last process has ended between the rename of its second generation and the sync.
+    /// The last process has ended between the rename of its generation and the sync. The first is of another journal.
     #[test]
     fn a_start_deletes_a_generation_only_once_the_next_one_is_durable() {
         let folder = Arc::new(MachineFolder::create().unwrap());
-        let [first, second] = [1, 2].map(|generation| format!("{:032x}-{generation}", 7));
+        let [first, second] = [6, 7].map(|owner| format!("{owner:032x}-1"));
         create(&folder, &first, None).unwrap();
         create(&folder, &second, Some(2)).unwrap();
 

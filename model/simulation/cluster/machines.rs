@@ -14,7 +14,7 @@ use synod_paxos::limits::{LARGEST_COMMAND, MAX_COMMAND};
 use synod_paxos::machine::AnyView;
 use synod_paxos::{AnyStateMachine, Context, Instance, RestoreError, StateMachine};
 
-use crate::storage::disk_machine::{DiskError, DiskMachine};
+use crate::storage::disk_machine::{DiskError, DiskMachine, DiskSync};
 
 /// The state machine that the members of a cluster run.
 #[derive(Clone, Debug)]
@@ -34,6 +34,8 @@ pub struct Features {
     /// True if there is a version 1.
     pub has_versions: bool,
     pub on_disk: bool,
+    /// True if a machine on disk is its own snapshot.
+    pub can_sync: bool,
 }
 
 impl Program {
@@ -45,6 +47,7 @@ impl Program {
                 reads_time: machine.reads_time(),
                 has_versions: machine.version() > 0,
                 on_disk: machine.has_applied().is_some(),
+                can_sync: machine.is_own_snapshot(),
             },
         }
     }
@@ -61,17 +64,17 @@ impl Program {
 
     /// Returns a state machine that may lack the newest version.
     pub(super) fn build(&self, is_old: bool) -> AnyStateMachine {
-        let Features { reads_time, has_versions, on_disk } = match self {
+        let features = match self {
             Program::Store => return AnyStateMachine::new(KvStore::default()),
             Program::Minimal => return AnyStateMachine::new(Minimal::default()),
             Program::Given(machine) => return machine.clone(),
             Program::Fragile(features) => *features,
         };
-        match (reads_time, has_versions && !is_old) {
-            (false, false) => Fragile::<false, 0>::wrapped(on_disk),
-            (false, true) => Fragile::<false, 1>::wrapped(on_disk),
-            (true, false) => Fragile::<true, 0>::wrapped(on_disk),
-            (true, true) => Fragile::<true, 1>::wrapped(on_disk),
+        match (features.reads_time, features.has_versions && !is_old) {
+            (false, false) => Fragile::<false, 0>::wrapped(features),
+            (false, true) => Fragile::<false, 1>::wrapped(features),
+            (true, false) => Fragile::<true, 0>::wrapped(features),
+            (true, true) => Fragile::<true, 1>::wrapped(features),
         }
     }
 }
@@ -110,25 +113,19 @@ struct Fragile<const READS_TIME: bool, const VERSION: u32> {
 }
 
 impl<const READS_TIME: bool, const VERSION: u32> Fragile<READS_TIME, VERSION> {
-    fn wrapped(on_disk: bool) -> AnyStateMachine {
-        let open = move |folder: &Path| {
-            let file = folder.join(FILE);
-            let (applied, state) = match file.exists() {
-                true => fs::read(&file)?
-                    .strip_prefix(&HEADER)
-                    .and_then(<[u8]>::split_first_chunk)
-                    .map(|(applied, state)| (u64::from_le_bytes(*applied), Self::restore(state)))
-                    .ok_or("it is cut short")?,
-                false => (0, Ok(Self::default())),
-            };
-            Ok(Lazy { state: state?, applied: Instance(applied), is_in_batch: false, file })
-        };
-        if on_disk { AnyStateMachine::on_disk(open) } else { AnyStateMachine::new(Self::default()) }
+    fn wrapped(features: Features) -> AnyStateMachine {
+        match (features.on_disk, features.can_sync) {
+            (false, _) => AnyStateMachine::new(Self::default()),
+            (true, false) => AnyStateMachine::on_disk(Lazy::<READS_TIME, VERSION, false>::open),
+            (true, true) => AnyStateMachine::on_disk(Lazy::<READS_TIME, VERSION, true>::open),
+        }
     }
 
     fn snapshot_of(view: &AnyView) -> Option<Vec<u8>> {
-        let on_disk = view.downcast_ref().map(Lazy::<READS_TIME, VERSION>::contents);
-        on_disk.or_else(|| view.downcast_ref().map(Self::snapshot))
+        view.downcast_ref()
+            .map(Lazy::<READS_TIME, VERSION, false>::contents)
+            .or_else(|| view.downcast_ref().map(Lazy::<READS_TIME, VERSION, true>::contents))
+            .or_else(|| view.downcast_ref().map(Self::snapshot))
     }
 }
 
@@ -148,24 +145,51 @@ pub(super) const AILING: &str = "its disk is full";
 
 /// The same store on disk. It writes its file only now and then, so a restart finds it ahead of its snapshot, or behind.
 #[derive(Clone)]
-struct Lazy<const READS_TIME: bool, const VERSION: u32> {
+struct Lazy<const READS_TIME: bool, const VERSION: u32, const CAN_SYNC: bool> {
     state: Fragile<READS_TIME, VERSION>,
     applied: Instance,
     is_in_batch: bool,
     file: PathBuf,
 }
 
-impl<const READS_TIME: bool, const VERSION: u32> Lazy<READS_TIME, VERSION> {
+impl<const TIME: bool, const NEWEST: u32, const CAN_SYNC: bool> Lazy<TIME, NEWEST, CAN_SYNC> {
+    fn open(folder: &Path) -> Result<Self, DiskError> {
+        Self::read(folder.join(FILE))
+    }
+
+    fn read(file: PathBuf) -> Result<Self, DiskError> {
+        let mut lazy =
+            Lazy { state: Fragile::default(), applied: Instance(0), is_in_batch: false, file };
+        if lazy.file.exists() {
+            let contents = fs::read(&lazy.file)?;
+            let parts = contents.strip_prefix(&HEADER).and_then(<[u8]>::split_first_chunk);
+            let (applied, state) = parts.ok_or("it is cut short")?;
+            lazy.applied = Instance(u64::from_le_bytes(*applied));
+            lazy.state = Fragile::restore(state)?;
+        }
+        Ok(lazy)
+    }
+
+    fn sync(&self) -> Result<(), DiskError> {
+        if Self::read(self.file.clone())?.applied < self.applied {
+            Self::save(self, &mut create(&self.file)?)?;
+        }
+        Ok(())
+    }
+
     /// Returns the contents of its file, which are also its snapshot.
     fn contents(&self) -> Vec<u8> {
         [&HEADER[..], &self.applied.0.to_le_bytes(), &self.state.snapshot()].concat()
     }
 }
 
-impl<const TIME: bool, const NEWEST: u32> DiskMachine for Lazy<TIME, NEWEST> {
+impl<const TIME: bool, const NEWEST: u32, const CAN_SYNC: bool> DiskMachine
+    for Lazy<TIME, NEWEST, CAN_SYNC>
+{
     const NAME: &'static str = NAME;
     const VERSION: u32 = NEWEST;
     const READS_TIME: bool = TIME;
+    const SYNC: Option<DiskSync<Self>> = if CAN_SYNC { Some(Self::sync) } else { None };
     type View = Self;
 
     fn applied(&self) -> Result<Instance, DiskError> {

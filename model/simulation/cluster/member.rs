@@ -1,6 +1,6 @@
 //! A simulated member: a machine with disks and clocks, and the process that runs on it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
 use synod_paxos::{AnyStateMachine, leader};
@@ -20,6 +20,7 @@ use crate::host::prepared::Prepared;
 use crate::host::stop::Stop;
 use crate::member::{Installation, MemberError, PreparedRole};
 use crate::membership::identity::ClusterIdentity;
+use crate::storage::disk_machine;
 use crate::storage::journal::Journal;
 
 /// The folder at which the paths of the configuration begin.
@@ -224,6 +225,12 @@ impl Member {
         for (disk, copy) in self.disks().zip(copies) {
             disk.restore(copy);
         }
+    }
+
+    /// Returns the real folder of a state machine on disk, if there is one.
+    pub fn machine_folder(&self) -> Option<PathBuf> {
+        let root = self.roles[0].environment.root_of_tree(Path::new(disk_machine::FOLDER));
+        root.exists().then_some(root)
     }
 
     pub fn empty_disks(&self) {

@@ -8,6 +8,7 @@ use synod_paxos::AnyStateMachine;
 
 use crate::config::ClusterConfig;
 use crate::env::folder::Folder;
+use crate::env::tree::{TemporaryTree, Tree, copy_folder};
 use crate::model::lab::chaos::plan::{Mistake, OLDER, entries};
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::disk::{Disk, SECTOR};
@@ -35,6 +36,8 @@ pub(super) struct OngoingMistake {
     is_hidden: bool,
     /// The member's disks as they were before the mistake; empty until then.
     right: Vec<Disk>,
+    /// The same for a state machine that is its own snapshot. A start with another journal deletes it.
+    right_machine: Option<TemporaryTree>,
     /// True if the member was started with the mistake.
     is_made: bool,
     /// The message with which the member has refused to start, or has ended.
@@ -52,6 +55,7 @@ impl OngoingMistake {
             installation: cluster.members[member].installations,
             is_hidden: mistake == Some(Mistake::OlderCopy) && may_be_alone,
             right: Vec::new(),
+            right_machine: None,
             is_made: false,
             refusal: None,
         }
@@ -91,6 +95,13 @@ impl OngoingMistake {
         cluster.members[self.member].is_tampered = true;
         let member = &cluster.members[self.member];
         self.right = member.copy_disks();
+        if cluster.settings.program.features().can_sync
+            && let Some(folder) = member.machine_folder()
+        {
+            let copy = TemporaryTree::create(&std::env::temp_dir()).map_err(Failure::new)?;
+            copy_folder(&folder, copy.root()).map_err(Failure::new)?;
+            self.right_machine = Some(copy);
+        }
         let mut config = Some(cluster.config.clone());
         self.is_made = match self.mistake {
             None => {
@@ -155,6 +166,10 @@ impl OngoingMistake {
         let is_admitted = member.roles.iter().any(Role::is_admitted);
         member.end();
         member.restore_disks(&self.right);
+        if let Some((copy, folder)) = self.right_machine.as_ref().zip(member.machine_folder()) {
+            std::fs::remove_dir_all(&folder).map_err(Failure::new)?;
+            copy_folder(copy.root(), &folder).map_err(Failure::new)?;
+        }
         member.is_tampered = false;
         cluster.start(self.member);
 

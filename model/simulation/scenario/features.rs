@@ -124,11 +124,12 @@ fn draw_store(random: &mut Rng, theme: Theme, cluster: &mut Settings, load: &mut
     } else if is_minimal {
         cluster.program = Program::Minimal;
     } else {
-        cluster.program = Program::Fragile(Features {
-            reads_time: one_in(random, 3),
-            has_versions: random.bool(),
-            on_disk: random.u8(..5) < 2,
-        });
+        let reads_time = one_in(random, 3);
+        let has_versions = random.bool();
+        let place = random.u8(..5);
+        let features =
+            Features { reads_time, has_versions, on_disk: place < 2, can_sync: place == 0 };
+        cluster.program = Program::Fragile(features);
     }
     if cluster.past == 0 && one_in(random, 10) {
         cluster.past = magnitude(random, 1, 100);

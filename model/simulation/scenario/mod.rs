@@ -181,6 +181,7 @@ impl Scenario {
             ("a new version of the state machine", features.has_versions),
             ("a state machine without reads", matches!(cluster.program, Program::Minimal)),
             ("a state machine on disk", features.on_disk),
+            ("a state machine that is its own snapshot", features.can_sync),
             ("readers at members", cluster.has_readers),
             ("rare branches on purpose", cluster.buggify != Buggify::NONE),
             ("recordings", cluster.records),

@@ -33,9 +33,12 @@ use crate::membership::party::Party;
 use crate::status::{Page, Report, differs_in_words, outvoted_in_words};
 use crate::storage::history_hash::Chain;
 use crate::storage::snapshots::{
-    Excerpt, History, ProgressLog, SnapshotError, Snapshotter, Stored, Task, TaskProgress,
+    Excerpt, History, ProgressLog, SnapshotError, Snapshotter, Stored, Tail, Task, TaskProgress,
     Transfer, Trouble,
 };
+
+/// The tail of a small state has room for the decrees of so many snapshots.
+const MIN_TAIL_INTERVALS: u64 = 16;
 
 /// Writes, fetches and serves the snapshots of one member. The default value has no directory to write to, so its
 /// snapshots never become durable.
@@ -100,12 +103,13 @@ impl Snapshots {
         if let Some(Stored { snapshot, chain }) = self.fetched.take()
             && saving.is_some_and(|saving| saving.until == snapshot.until)
         {
-            // The protocol has installed the snapshot that was fetched from a peer. Its file is already on disk, so the
-            // snapshot is durable.
             self.chain = chain;
             tracing::info!("{}: has fetched a {snapshot}", view.me.name());
-            self.on_durable(leader, out);
-            return Ok(());
+            // The fetched file is durable. But a machine that is its own snapshot does not keep it, and needs a checkpoint.
+            if !snapshot.machine.is_own_snapshot() {
+                self.on_durable(leader, out);
+                return Ok(());
+            }
         }
         if let Some(saving) = saving
             && !self.snapshotter.has(saving.until)
@@ -128,15 +132,8 @@ impl Snapshots {
                 Err(error) => self.warn_of_retry(&error, view),
             }
         }
-        if self.snapshotter.has_damaged_file()
-            && state.may_keep(view.end())
-            && !leader.executor().machine().is_ahead_of(view.end())
-        {
-            tracing::warn!(
-                "{}: a snapshot file is damaged; it writes a new one. Check its disk",
-                view.me.name()
-            );
-            self.snapshotter.replace_damaged(current_state(leader, &self.chain));
+        if self.snapshotter.wants_state() && state.may_keep(view.end()) {
+            self.write_state(leader, view);
         }
         self.fetch(view, out)?;
         // Extend the running hash of the log only here, after any fetched snapshot has been installed. Installing a
@@ -144,6 +141,22 @@ impl Snapshots {
         // that the leader already knows.
         self.chain.follow(leader.learner(), view.end());
         Ok(())
+    }
+
+    /// Starts to write the current state in full, for a leader that needs it.
+    fn write_state(&mut self, leader: &leader::State, view: View<'_>) {
+        let machine = leader.executor().machine();
+        let name = view.me.name();
+        if machine.is_own_snapshot() {
+            tracing::info!("{name}: copies its state for a leader that is far behind");
+        } else if machine.is_ahead_of(view.end()) {
+            return;
+        } else {
+            tracing::warn!(
+                "{name}: a snapshot file is damaged; it writes a new one. Check its disk"
+            );
+        }
+        self.snapshotter.write_state(current_state(leader, &self.chain));
     }
 
     /// Starts to write the new snapshot `saving` in the background. For a large state, also gives the writer the log
@@ -156,7 +169,10 @@ impl Snapshots {
         let interval = view.setup.map_or(u64::MAX, |setup| setup.limits.snapshot);
         // Write a small state in full: that costs little more than writing the log entries since the last snapshot.
         let is_large = saving.machine.size() / 2 > interval.max(saving.machine.snapshot_interval());
-        let increment = if is_large || view.environment.happens(Site::SmallIncrements, 0.75) {
+        let increment = if saving.machine.is_own_snapshot() {
+            self.snapshotter.keep_tail(tail(saving, leader, view));
+            Spans::default()
+        } else if is_large || view.environment.happens(Site::SmallIncrements, 0.75) {
             decrees_in(log, previous_until..saving.until)
         } else {
             Spans::default()
@@ -265,7 +281,14 @@ impl Snapshots {
                 let decrees = decrees.slice(places(asked.start, &asked)).up_to(max_bytes);
                 let pages = leader::catch_up::pages(asked, decrees, page_size(view));
                 out.messages.extend(pages.map(|page| (to, page.in_epoch(epoch))));
-            } else if let Some(offer) = self.snapshotter.offer(snapshot.until) {
+                continue;
+            }
+            let offer = if snapshot.machine.is_own_snapshot() {
+                self.snapshotter.offer_copy(asked.start)
+            } else {
+                self.snapshotter.offer(snapshot.until)
+            };
+            if let Some(offer) = offer {
                 out.send(to, Parcel::Transfer(offer));
             }
         }
@@ -342,6 +365,21 @@ impl Snapshots {
         }
         self.snapshotter.back_up(below, || current_state(leader, &self.chain))
     }
+}
+
+/// Returns the decrees that a primary must keep on disk once this snapshot is durable. A longer tail than the state is of no
+/// use. Followers do not know how far the others are.
+fn tail(saving: &Snapshot, leader: &leader::State, view: View<'_>) -> Tail {
+    let Some(setup) = view.setup.filter(|_| view.is_primary()) else { return Tail::default() };
+    let others = setup.members.leader_places().filter(|it| Party::Leader(*it) != view.me.party());
+    let Some(needed_from) = others.map(|other| leader.snapshots().kept_by(other)).min() else {
+        return Tail::default();
+    };
+    let log = leader.learner();
+    let end = leader.first_kept_with(saving, setup);
+    let first = needed_from.max(log.trimmed()).min(end);
+    let room = saving.machine.size().max(setup.limits.snapshot.saturating_mul(MIN_TAIL_INTERVALS));
+    Tail { decrees: decrees_in(log, first..end), needed_from, room }
 }
 
 /// Collects the log entries in this range of positions.

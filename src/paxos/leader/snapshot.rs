@@ -15,6 +15,8 @@
 //! has missed them. Only trimming closes that gap. The primary then tells the other leaders of its snapshot, and those
 //! that have skipped it make one.
 //!
+//! A state machine on disk may be **its own snapshot**. The leader then saves only the sessions, and syncs the machine.
+//!
 //! Commands may arrive faster than a snapshot can be written. A primary whose log has twice as many
 //! bytes as [`Setup::store`](crate::Setup::store) lets new commands wait until its snapshot is on
 //! disk, so that the log does not outgrow the memory.
@@ -39,6 +41,7 @@ use crate::epoch::Epoch;
 use crate::executor::{Executor, Retention, Sessions};
 use crate::invariants::{Invariants, holds};
 use crate::learner::Learner;
+use crate::limits::KEPT_FACTOR;
 use crate::machine::AnyStateMachine;
 use crate::message::{Decree, DecreeRef, Instance, LeaderId, Message};
 use crate::node::{Step, Timer};
@@ -89,6 +92,12 @@ impl Snapshot {
             .then(|| Snapshot { machine: machine(), ..self.clone() })
     }
 
+    /// Returns false if the snapshot has no state machine but the one on disk, and that lacks some of its commands.
+    pub fn is_whole_with(&self, on_disk: Option<&AnyStateMachine>) -> bool {
+        let applied = on_disk.and_then(AnyStateMachine::has_applied).unwrap_or_default();
+        !self.machine.is_own_snapshot() || self.machine.has_applied() <= Some(applied)
+    }
+
     /// The state after the snapshot and the later decrees in this log. Instances without a decree count as no-ops.
     pub fn followed_by(&self, log: &Learner, retention: Retention) -> Snapshot {
         let mut executor = Executor::after(self);
@@ -108,8 +117,7 @@ pub struct KnownSnapshots {
     kept: Option<Arc<Snapshot>>,
     /// The snapshot that is being written to disk.
     saving: Option<Arc<Snapshot>>,
-    /// The leader keeps all decrees from this instance on for other leaders. The instance is the end
-    /// of the second-to-last durable snapshot, or a later one.
+    /// The leader keeps all decrees from this instance on for other leaders: see [`State::first_kept_with`].
     before: Instance,
     /// The total size of the decrees that were executed since the last snapshot was due, in bytes.
     bytes: u64,
@@ -131,6 +139,11 @@ impl KnownSnapshots {
 
     pub fn kept(&self) -> Option<&Arc<Snapshot>> {
         self.kept.as_ref()
+    }
+
+    /// The end of another leader's last durable snapshot, as far as it is known.
+    pub fn kept_by(&self, leader: LeaderId) -> Instance {
+        self.others.get(&leader).copied().unwrap_or_default()
     }
 
     /// The other leaders that are known to have a later durable snapshot than this one, in order.
@@ -226,11 +239,11 @@ impl State {
                 Record::Snapshot(it) if last.is_none_or(|last| last.until <= it.until) => {
                     last = Some(it)
                 }
-                Record::Machine(machine) => on_disk = Some(machine),
+                Record::Machine(machine) => on_disk = Some(&**machine),
                 _ => {}
             }
         }
-        if let Some(last) = last {
+        if let Some(last) = last.filter(|last| last.is_whole_with(on_disk)) {
             let resumed = on_disk.and_then(|machine| last.with_machine(machine, rules));
             self.learner = Learner::after(last.until);
             self.executor = Executor::after(resumed.as_ref().unwrap_or(last));
@@ -257,11 +270,24 @@ impl State {
         }
     }
 
+    /// The first decree that stays in memory for other leaders once this snapshot is durable.
+    pub fn first_kept_with(&self, snapshot: &Snapshot, setup: &Setup) -> Instance {
+        let bytes = setup.capacities.kept_bytes;
+        if snapshot.machine.is_own_snapshot() {
+            let last = self.learner.last_within(snapshot.until, KEPT_FACTOR * bytes);
+            last.max(self.snapshots.before).max(self.learner.trimmed())
+        } else {
+            self.learner.last_within(snapshot.until, bytes).max(self.snapshots.kept_until())
+        }
+    }
+
     /// The snapshot that was being written is now durable.
     pub(crate) fn on_snapshot_saved(&mut self, setup: &Setup, step: &mut Step) {
         let Some(saved) = self.snapshots.saving.take() else { return };
-        let last = self.learner.last_within(saved.until, setup.capacities.kept_bytes);
-        self.snapshots.before = last.max(self.snapshots.kept_until());
+        self.snapshots.before = self.first_kept_with(&saved, setup);
+        if (step.rules.syncs_machine)(saved.machine.is_own_snapshot()) {
+            step.save(Record::Machine(Arc::clone(&saved.machine)));
+        }
         step.save(Record::Snapshot(Arc::clone(&saved)));
         self.snapshots.kept = Some(saved);
         // A follower that catches up in an earlier epoch hears of no trim point. It drops what a restart would drop.

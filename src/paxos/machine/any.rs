@@ -24,6 +24,8 @@ pub struct AnyStateMachine {
     /// Only for a state machine on disk: the instance after its last command. After a restart, that may be ahead of the
     /// log.
     pub(super) applied: Option<Instance>,
+    /// True for a state machine on disk whose files are its only snapshot.
+    is_own_snapshot: bool,
     /// The commands that the state lacks. Like the next field, this is no part of the state.
     pub(super) skipped: Skipped,
     /// These commands count as panics, whatever they would do now.
@@ -235,17 +237,31 @@ impl AnyStateMachine {
             object,
             active: 0,
             applied,
+            is_own_snapshot: false,
             skipped: Skipped::default(),
             planned: BTreeSet::new(),
         }
     }
 
+    /// Marks a state machine on disk that is synced for each snapshot, and not copied.
+    #[doc(hidden)]
+    pub fn with_own_snapshot(self, is_own_snapshot: bool) -> Self {
+        AnyStateMachine { is_own_snapshot, ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn is_own_snapshot(&self) -> bool {
+        self.is_own_snapshot
+    }
+
     fn with(&self, object: Box<dyn Object>) -> Self {
-        let AnyStateMachine { active, applied, ref skipped, ref planned, .. } = *self;
+        let AnyStateMachine { active, applied, is_own_snapshot, ref skipped, ref planned, .. } =
+            *self;
         AnyStateMachine {
             object,
             active,
             applied,
+            is_own_snapshot,
             skipped: skipped.clone(),
             planned: planned.clone(),
         }

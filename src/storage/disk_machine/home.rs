@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::answers::SavedAnswers;
 use crate::env::buggify::Buggify;
 use crate::env::folder::UNFINISHED;
-use crate::env::tree::{TemporaryTree, Tree};
+use crate::env::tree::{TemporaryTree, Tree, copy_folder};
 
 /// The name of a home in a member's data directory.
 pub const FOLDER: &str = "machine";
@@ -26,6 +26,8 @@ pub const FOLDER: &str = "machine";
 pub struct Home {
     tree: Arc<dyn Tree>,
     owner: u128,
+    /// The generations that were there at the start.
+    found: Vec<u64>,
     /// The highest number that a generation has had.
     last: AtomicU64,
     kept: Mutex<Kept>,
@@ -52,31 +54,46 @@ fn unfinished(folder: &Path) -> PathBuf {
 }
 
 impl Home {
-    /// Finds the last generation of this owner, and deletes all others.
+    /// Finds the generations of this owner, and deletes all others.
     pub fn open(tree: Arc<dyn Tree>, owner: u128, buggify: Buggify) -> io::Result<Self> {
         // The last process may have ended between a rename and its sync. A power cut would then take the name of the
         // last generation, or give a name back to one that is half deleted.
         tree.sync_folder(tree.root())?;
-        let mut generations = Vec::new();
+        let mut found = Vec::new();
+        let mut foreign = Vec::new();
         for entry in fs::read_dir(tree.root())?.collect::<io::Result<Vec<_>>>()? {
             let name = entry.file_name().to_string_lossy().into_owned();
-            if let Some(generation) = parse(&name) {
-                generations.push((generation, entry.path()));
-            } else if parse(name.trim_end_matches(UNFINISHED)).is_some() {
-                tree.remove_all(&entry.path())?;
+            match parse(&name) {
+                Some((of, number)) if of == owner => found.push(number),
+                Some(_) => foreign.push(entry.path()),
+                None if parse(name.trim_end_matches(UNFINISHED)).is_some() => {
+                    tree.remove_all(&entry.path())?
+                }
+                None => {}
             }
         }
-        let found = generations.iter().map(|(generation, _)| *generation);
-        let last = found.filter(|(of, _)| *of == owner).max();
-        for (generation, folder) in &generations {
-            if Some(*generation) != last {
-                delete(&*tree, folder)?;
-            }
+        for folder in &foreign {
+            delete(&*tree, folder)?;
         }
-        let last = last.map_or(0, |(_, number)| number);
+        found.sort_unstable();
+        let last = found.last().copied().unwrap_or(0);
         let answers = SavedAnswers::open(Arc::clone(&tree), owner);
         let kept = Mutex::new(Kept { generation: last, is_closed: false });
-        Ok(Home { tree, owner, last: last.into(), kept, buggify, answers })
+        Ok(Home { tree, owner, found, last: last.into(), kept, buggify, answers })
+    }
+
+    /// A temporary home with copies of the generations in this folder. A machine may write when it opens.
+    pub fn copy_of(folder: &Path) -> io::Result<Self> {
+        let tree = TemporaryTree::create(&std::env::temp_dir())?;
+        let mut owner = 0;
+        for entry in fs::read_dir(folder)? {
+            let entry = entry?;
+            if let Some((of, _)) = parse(&entry.file_name().to_string_lossy()) {
+                copy_folder(&entry.path(), &tree.root().join(entry.file_name()))?;
+                owner = of;
+            }
+        }
+        Home::open(Arc::new(tree), owner, Buggify::NONE)
     }
 
     /// A home for a machine that belongs to no member. It is deleted with its last generation.
@@ -89,9 +106,8 @@ impl Home {
         self.tree.root().join(format!("{:032x}-{generation}", self.owner))
     }
 
-    /// The generation that was there at the start, if any.
-    pub(super) fn found(&self) -> Option<u64> {
-        Some(self.kept().generation).filter(|generation| *generation > 0)
+    pub(super) fn found(&self) -> &[u64] {
+        &self.found
     }
 
     /// Creates the next generation, whose files `fill` writes.

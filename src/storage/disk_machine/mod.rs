@@ -1,8 +1,10 @@
 //! State machines that keep their state on disk.
 //!
-//! To the executor, such a machine is one like any other, except that it knows where its commands end. Snapshots and
-//! increments are written as for all machines, so trimming never rests on the machine's own files. These only make a
-//! start quick: with a [checkpoint](super::snapshots), a leader applies what the machine lacks, and nothing else.
+//! To the executor, such a machine is one like any other, except that it knows where its commands end. With a
+//! [checkpoint](super::snapshots), a leader that starts applies what the machine lacks, and nothing else.
+//!
+//! A machine that [can sync](DiskMachine::SYNC) is its own snapshot. For any other, snapshots and increments are written as
+//! for a machine in memory, so trimming does not rest on its files.
 
 mod answers;
 mod home;
@@ -20,6 +22,9 @@ pub use self::on_disk::{OnDisk, Place};
 
 /// Any error of a [`DiskMachine`].
 pub type DiskError = Box<dyn Error + Send + Sync>;
+
+/// See [`DiskMachine::SYNC`].
+pub type DiskSync<View> = fn(&View) -> Result<(), DiskError>;
 
 /// A replicated state machine whose state is on disk, and may be larger than the memory.
 ///
@@ -91,6 +96,15 @@ pub trait DiskMachine: Send + 'static {
 
     /// Whether the machine reads [`Context::time`].
     const READS_TIME: bool = false;
+
+    /// A function that makes the state of a view durable, or a later state. With it, the machine is its own snapshot: the
+    /// member syncs it every few megabytes of commands, and calls [`save`](DiskMachine::save) only for a backup, or for a
+    /// member that is far behind.
+    ///
+    /// It runs on another thread while commands are applied. **Once it has returned, the log before that state may be
+    /// deleted,** so no crash may take the machine back behind it. An error or a panic stops this member. A copy of the
+    /// folder of a killed machine must open too, because that is how `recover` reads it.
+    const SYNC: Option<DiskSync<Self::View>> = None;
 
     /// The state at one moment, such as a read transaction. Later commands must neither change it nor wait for it.
     /// Snapshots are saved from views, and a [`Reader`](crate::Reader) gets them.

@@ -5,8 +5,8 @@
 //! **Architecture invariant: after a failure, the machine gets no command.** The host sees the failure before it sends
 //! anything, and stops.
 //!
-//! **Architecture invariant: only `apply` and `finish_batch` can be such a failure.** All other calls change nothing. What makes them fail
-//! at one member, such as a client's read, would make them fail at the next, and stop the cluster.
+//! **Architecture invariant: only `apply`, `finish_batch` and a sync can be such a failure.** All other calls change nothing.
+//! What makes them fail at one member, such as a client's read, would make them fail at the next, and stop the cluster.
 
 use std::any::Any;
 use std::io::{self, BufWriter, Read, Write};
@@ -22,7 +22,7 @@ use synod_paxos::machine::{AnyView, DigestJob, Object, Panicked, WrapsOnDisk};
 use synod_paxos::{Answer, AnyStateMachine, Context, Instance, RestoreError};
 
 use super::home::{Home, bytes_in};
-use super::{DiskError, DiskMachine};
+use super::{DiskError, DiskMachine, DiskSync};
 use crate::env::buggify::{Buggify, Limit, Site};
 
 /// The size of the pieces of a snapshot, in bytes.
@@ -85,6 +85,12 @@ struct Kind {
     save: fn(&AnyView, &mut dyn Write) -> Result<(), DiskError>,
     restore: fn(&Path, &mut dyn Read) -> Result<(), DiskError>,
     digest: fn(&AnyView) -> Result<Option<u64>, DiskError>,
+    sync: Option<DiskSync<AnyView>>,
+}
+
+fn sync<M: DiskMachine>(view: &AnyView) -> Result<(), DiskError> {
+    let view = view.downcast_ref().ok_or("the view has another type")?;
+    M::SYNC.ok_or("it cannot sync")?(view)
 }
 
 /// An open machine with its folder.
@@ -152,10 +158,11 @@ impl<M: DiskMachine> WrapsOnDisk<OnDisk, M> for AnyStateMachine {
             save: |view, to| M::save(view.downcast_ref().ok_or("the view has another type")?, to),
             restore: M::restore,
             digest: |view| M::digest(view.downcast_ref().ok_or("the view has another type")?),
+            sync: M::SYNC.and(Some(sync::<M>)),
         };
         let unopened =
             OnDisk { kind: Arc::new(kind), home: None, live: OnceLock::new(), view: None };
-        AnyStateMachine::of(Box::new(unopened), Some(Instance(0)))
+        unopened.wrapped(Instance(0))
     }
 }
 
@@ -166,20 +173,41 @@ impl OnDisk {
         machine.has_applied().and_then(|_| machine.as_any().downcast_ref())
     }
 
+    fn wrapped(self, applied: Instance) -> AnyStateMachine {
+        let can_sync = self.kind.sync.is_some();
+        AnyStateMachine::of(Box::new(self), Some(applied)).with_own_snapshot(can_sync)
+    }
+
     /// Opens the machine that a member has in this home, or a new one.
     pub fn open_at(&self, home: Home) -> Result<AnyStateMachine, String> {
-        let found = home.found().map_or_else(|| home.create(|_| Ok(())), Ok);
-        let number = found.map_err(|error| error.to_string())?;
+        let number = match home.found() {
+            [] => home.create(|_| Ok(())).map_err(|error| error.to_string())?,
+            [only] => *only,
+            several => self.furthest(&home, several)?,
+        };
         home.keep(number);
+        for other in home.found().iter().filter(|other| **other != number) {
+            home.leave(*other);
+        }
         let home = Arc::new(home);
         OnDisk { home: Some(Arc::clone(&home)), ..self.clone() }.opened(home, number)
+    }
+
+    /// Returns the generation with the most commands. That need not be the last one: a leader goes on during a restore,
+    /// and may have synced more than that brings.
+    fn furthest(&self, home: &Home, generations: &[u64]) -> Result<u64, String> {
+        let mut best = (Instance(0), 0);
+        for &number in generations {
+            let applied = guarded(|| (self.kind.open)(&home.folder(number))?.applied())?;
+            best = best.max((applied, number));
+        }
+        Ok(best.1)
     }
 
     /// A machine of the same type and home, which keeps no generation open.
     pub fn prototype(machine: &AnyStateMachine) -> AnyStateMachine {
         let Some(own) = OnDisk::of(machine) else { return machine.clone() };
-        let unopened = OnDisk { live: OnceLock::new(), view: None, ..own.clone() };
-        AnyStateMachine::of(Box::new(unopened), Some(Instance(0)))
+        OnDisk { live: OnceLock::new(), view: None, ..own.clone() }.wrapped(Instance(0))
     }
 
     fn open(&self, home: Arc<Home>, number: u64) -> Result<Arc<Generation>, String> {
@@ -201,7 +229,7 @@ impl OnDisk {
         let live = OnceLock::from(Ok(self.open(home, number)?));
         let opened = OnDisk { live, view: None, ..self.clone() };
         let applied = opened.call(|machine| machine.applied())?;
-        Ok(AnyStateMachine::of(Box::new(opened), Some(applied)))
+        Ok(opened.wrapped(applied))
     }
 
     fn home(&self) -> io::Result<Arc<Home>> {
@@ -314,17 +342,35 @@ impl OnDisk {
         self.call(|machine| machine.applied())
     }
 
-    /// Passes the pieces of the snapshot to `write`.
-    pub fn save(&self, write: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+    fn frozen_view(&self) -> io::Result<AnyView> {
         let view = match &self.view {
             Some(view) => view.lock().unwrap_or_else(PoisonError::into_inner).clone(),
             None => FrozenView::Missing,
         };
-        let view = match view {
-            FrozenView::Held(view) => view,
-            FrozenView::Missing => self.view().map_err(io::Error::other)?,
-            FrozenView::Released => return Err(io::Error::other("its view is gone")),
-        };
+        match view {
+            FrozenView::Held(view) => Ok(view),
+            FrozenView::Missing => self.view().map_err(io::Error::other),
+            FrozenView::Released => Err(io::Error::other("its view is gone")),
+        }
+    }
+
+    /// Makes the state durable. An error is a [`failure`](Self::failure), because a second sync may succeed although the
+    /// bytes are lost.
+    pub fn sync(&self) -> io::Result<()> {
+        let sync = self.kind.sync.ok_or(io::ErrorKind::Unsupported)?;
+        let live = self.live().map_err(io::Error::other)?;
+        let view = self.frozen_view()?;
+        if live.failure.get().is_none()
+            && let Err(words) = guarded(|| sync(&view))
+        {
+            live.failure.get_or_init(|| format!("it cannot sync: {words}"));
+        }
+        live.failure.get().map_or(Ok(()), |words| Err(io::Error::other(words.clone())))
+    }
+
+    /// Passes the pieces of the snapshot to `write`.
+    pub fn save(&self, write: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+        let view = self.frozen_view()?;
         let max_piece = self.home.as_ref().map_or(Buggify::NONE, |home| home.buggify).limit(PIECE);
         let mut to = BufWriter::with_capacity(max_piece, Sink { write, max_piece, failure: None });
         let saved = guarded(|| (self.kind.save)(&view, &mut to)).map_err(io::Error::other);

@@ -2,8 +2,10 @@
 //!
 //! It has the format of a snapshot. In the place of the machine, it says where the machine's commands ended. A leader
 //! starts from the last checkpoint whose commands its machine has. If the machine has lost them, the leader restores the
-//! last full snapshot instead. So a checkpoint that is missing or damaged costs only time.
+//! last full snapshot instead, so a checkpoint that is missing or damaged costs only time. A machine that is
+//! [its own snapshot](super::synced) has no full one, and its leader then needs the state of another.
 
+use std::io;
 use std::sync::Arc;
 
 use synod_paxos::{AnyStateMachine, Instance, PAXOS, RestoreError, Snapshot, StateMachine};
@@ -51,27 +53,45 @@ impl StateMachine for Applied {
 impl SnapshotDir {
     /// Adds a checkpoint to a snapshot that is durable, if its state machine is on disk.
     pub(super) fn put_checkpoint(&self, stored: &Stored) {
-        let Some(applied) = stored.snapshot.machine.has_applied() else { return };
-        self.write_checkpoint(stored, applied);
-        // Also if the new one is missing, because a power failure can bring back a deleted file.
-        let mut folder = self.folder();
-        self.checkpoints().iter().skip(KEPT).for_each(|old| _ = folder.remove(&name(*old)));
-    }
-
-    fn write_checkpoint(&self, Stored { snapshot, chain }: &Stored, applied: Instance) {
-        if self.environment().happens(Site::LostCheckpoints, 0.5) {
+        if stored.snapshot.machine.has_applied().is_none() {
             return;
         }
+        if !self.environment().happens(Site::LostCheckpoints, 0.5) {
+            let _ = self.write_checkpoint(stored);
+        }
+        // Also if the new one is missing, because a power failure can bring back a deleted file.
+        self.prune_checkpoints(Instance(u64::MAX));
+    }
+
+    /// Writes a checkpoint. Its name is durable after the next sync of the folder.
+    pub(super) fn write_checkpoint(&self, Stored { snapshot, chain }: &Stored) -> io::Result<()> {
+        let applied = Applied(snapshot.machine.has_applied().unwrap_or_default());
         let machine =
-            Arc::new(AnyStateMachine::new(Applied(applied)).with_active(snapshot.machine.active()));
-        let (until, mut folder) = (snapshot.until, self.folder());
+            Arc::new(AnyStateMachine::new(applied).with_active(snapshot.machine.active()));
         let checkpoint = Stored {
             snapshot: Arc::new(Snapshot { machine, ..Snapshot::clone(snapshot) }),
             chain: chain.clone(),
         };
-        if self.write(&checkpoint, Form::Checkpoint, None).is_ok() {
-            let _ = folder.rename(&Form::Checkpoint.name(until), &name(until));
+        let until = snapshot.until;
+        self.write(&checkpoint, Form::Checkpoint, None)?;
+        let renamed = self.folder().rename(&Form::Checkpoint.name(until), &name(until));
+        renamed.inspect_err(|_| self.remove(Form::Checkpoint, until))
+    }
+
+    /// Deletes all checkpoints but the last ones up to this instance. A later one is left from a machine that was lost.
+    pub(super) fn prune_checkpoints(&self, newest: Instance) {
+        let mut kept = 0;
+        for until in self.checkpoints() {
+            if until <= newest && kept < KEPT {
+                kept += 1;
+            } else {
+                let _ = self.folder().remove(&name(until));
+            }
         }
+    }
+
+    pub fn has_checkpoints(&self) -> bool {
+        !self.checkpoints().is_empty()
     }
 
     /// The last one comes first.
@@ -85,18 +105,46 @@ impl SnapshotDir {
             .collect()
     }
 
-    /// Like [`last`](Self::last), but goes on with this state machine on disk if it can.
-    pub fn resume(&self, own: &AnyStateMachine) -> Result<Option<Stored>, LastStateError> {
-        let end = self.last_full(Instance(u64::MAX)).map(|full| self.reach(full));
-        let leading_there =
-            self.checkpoints().into_iter().filter(|until| Some(self.reach(*until)) == end);
-        let last = match leading_there.filter_map(|until| self.checkpoint(until, own)).next() {
-            Some(checkpoint) => Some(self.with_increments(checkpoint)?),
-            None => self.last()?,
+    /// Like [`last`](Self::last), but goes on with this state machine on disk if it can. Changes no file.
+    pub fn last_with(&self, own: &AnyStateMachine) -> Result<Option<Stored>, LastStateError> {
+        let full = Self::ends(&*self.folder()).map_err(LastStateError::Folder)?;
+        let end = full.first().map(|full| self.reach(*full));
+        let leads_there = |until: &Instance| match end {
+            Some(end) if self.is_synced() => self.reach(*until) >= end,
+            Some(end) => self.reach(*until) == end,
+            None => true,
         };
-        let is_new = |last: &&Stored| self.checkpoints().first() != Some(&last.snapshot.until);
-        last.iter().filter(is_new).for_each(|last| self.put_checkpoint(last));
-        Ok(last)
+        let mut checkpoints = self.checkpoints().into_iter().filter(leads_there);
+        match checkpoints.find_map(|until| self.checkpoint(until, own)) {
+            Some(checkpoint) => self.with_increments(checkpoint).map(Some),
+            None => self.last(),
+        }
+    }
+
+    /// Returns the state with which a leader starts, and gives it the files that this kind of machine needs. An earlier
+    /// version of the program may have had the other kind.
+    pub fn resume(&self, own: &AnyStateMachine) -> Result<Option<Stored>, LastStateError> {
+        let last = self.last_with(own)?;
+        let until = last.as_ref().map(|last| last.snapshot.until);
+        let newest = self.checkpoints().first().copied();
+        if until < newest && self.is_synced() {
+            tracing::warn!(
+                "{}: the last checkpoint is damaged, or the state machine has lost commands that it had synced. This \
+                 leader needs the state of another. If there is none, restore a backup",
+                self.path().display()
+            );
+        }
+        let Some(last) = last else { return Ok(None) };
+        let has_full = !Self::ends(&*self.folder()).map_err(LastStateError::Folder)?.is_empty();
+        match (self.is_synced(), has_full) {
+            // After an error, the full snapshot stays until the next snapshot is durable.
+            (true, true) => drop(self.put_synced(&last)),
+            (true, false) => {}
+            (false, true) if until == newest => {}
+            (false, true) => self.put_checkpoint(&last),
+            (false, false) => self.put(&last, None).map_err(LastStateError::Folder)?,
+        }
+        Ok(Some(last))
     }
 
     fn checkpoint(&self, until: Instance, own: &AnyStateMachine) -> Option<Stored> {

@@ -2,7 +2,8 @@
 //!
 //! The module works in the background: it writes a leader's snapshots, and fetches snapshots from other leaders. The
 //! module `snapshot_dir` defines the format of the snapshot files, and the folder that contains them. Most snapshots
-//! of a large state are only an [increment]. A state machine on disk also gets a [checkpoint] with each.
+//! of a large state are only an [increment]. A state machine on disk also gets a [checkpoint] with each, and one that
+//! can be [synced] gets nothing else.
 //!
 //! **Architecture invariant: a snapshot file is either complete or does not exist.** The file is written under a
 //! temporary name, synced to disk, and then renamed. Each snapshot file ends with a digest of all its bytes, and a
@@ -31,6 +32,7 @@ mod origin;
 mod outgoing;
 mod progress;
 mod snapshot_dir;
+mod synced;
 mod transfer;
 
 use std::io;
@@ -60,6 +62,8 @@ pub use self::snapshot_dir::{
     FETCHED_FOR, LastStateError, PREFIX, SnapshotDir, SnapshotError, SnapshotFile, Stored,
     is_snapshot, is_temporary,
 };
+use self::synced::Demand;
+pub use self::synced::Tail;
 pub use self::transfer::{Fetch, Transfer};
 use super::history_hash::Chain;
 use crate::env::buggify::{Limit, Site};
@@ -81,6 +85,11 @@ pub struct Snapshotter {
     dir: Option<SnapshotDir>,
     /// The snapshot that must be written next, and the decrees since the last one if an increment is enough.
     next: Option<(Stored, Arc<Spans>)>,
+    /// What must be on disk for other leaders after the next snapshot, if the state machine is [synced].
+    tail: Arc<Tail>,
+    demand: Demand,
+    /// The end of the copy of such a machine. It is complete unless `compaction` is writing.
+    copy: Option<Instance>,
     /// The log that must outlast the next snapshot.
     history: Option<Arc<History>>,
     /// The thread that is writing a snapshot, and the first instance after this snapshot. The thread may still be
@@ -133,6 +142,11 @@ impl Snapshotter {
         }
     }
 
+    /// Writes this tail before the snapshot of the last call of [`keep`](Self::keep).
+    pub fn keep_tail(&mut self, tail: Tail) {
+        self.tail = Arc::new(tail);
+    }
+
     /// Writes this history before the snapshot of the last call of [`keep`](Self::keep), and keeps the earlier ones.
     pub fn keep_history(&mut self, history: History) {
         self.history = Some(Arc::new(history));
@@ -152,6 +166,7 @@ impl Snapshotter {
     /// tries again later.
     pub fn go_on(&mut self) -> io::Result<bool> {
         self.remove_backups();
+        self.remove_idle_copy();
         let Some(dir) = &self.dir else { return Ok(false) };
         let now = dir.environment().now();
         let pause = dir.buggify().limit(RETRY_PAUSE);
@@ -171,6 +186,11 @@ impl Snapshotter {
                 let is_full_due = written.inspect_err(|_| self.rests_until = Some(now + pause))?;
                 self.compaction.follow(self.next.take().map(|(stored, _)| stored));
                 self.history = None;
+                if dir.is_synced() {
+                    self.tail = Arc::default();
+                    self.compaction.release();
+                    return Ok(true);
+                }
                 if self.compaction.trouble.is_some() && dir.last_full(until) == Some(until) {
                     self.compaction.trouble = None;
                 }
@@ -191,11 +211,20 @@ impl Snapshotter {
             let is_compacting = self.compaction.writing.is_some();
             let (until, (next, since)) = (next.0.snapshot.until, next.clone());
             let history = self.history.clone();
+            let tail = Arc::clone(&self.tail);
+            let in_demand = self.demand.first(now);
             let writing = Background::begin(dir, move |dir, progress| {
                 match history {
                     Some(history) => dir.put_history(&history, progress)?,
                     None if next.snapshot.epoch.number > 0 => dir.remove_history(),
                     None => {}
+                }
+                if dir.is_synced() {
+                    // Without the tail, another leader needs a copy. That is no reason to hold up the log.
+                    if let Err(error) = dir.put_tail(&tail, in_demand, progress) {
+                        tracing::debug!(%error, "cannot save the tail of the log");
+                    }
+                    return dir.put_synced(&next).map(|()| false);
                 }
                 let is_full_due = dir.put_after(&next, &since, progress)?;
                 dir.put_checkpoint(&next);
@@ -211,7 +240,7 @@ impl Snapshotter {
     /// Reads some trimmed decrees from this instance on; `None` if no increment or history has this instance.
     ///
     /// If no full snapshot covers the instance either, a file is damaged or lost, and the snapshotter writes a new one.
-    /// If it does not have that state any more, it [asks for the current one](Self::has_damaged_file).
+    /// If it does not have that state any more, it [asks for the current one](Self::wants_state).
     pub fn decrees(&mut self, from: Instance) -> Result<Option<Block>, SnapshotError> {
         let Some(dir) = &self.dir else { return Ok(None) };
         let decrees = match dir.decrees(from) {
@@ -220,6 +249,12 @@ impl Snapshotter {
             }
             decrees => decrees,
         };
+        if dir.is_synced() {
+            if matches!(decrees, Ok(Some(_))) {
+                self.demand.note(from, dir.environment().now());
+            }
+            return decrees;
+        }
         let until = self.compaction.until;
         if !matches!(decrees, Ok(Some(_))) && from < until && dir.last_full(until) <= Some(from) {
             self.compaction.begin(dir);
@@ -229,18 +264,26 @@ impl Snapshotter {
         decrees
     }
 
-    /// Returns true if a file is damaged, and [`replace_damaged`](Self::replace_damaged) can begin now.
-    pub fn has_damaged_file(&self) -> bool {
-        self.compaction.is_wanted
-            && self.next.is_none()
-            && self.dir.as_ref().is_some_and(|dir| self.compaction.may_begin(dir))
+    /// Returns true if a file is damaged or a copy is needed, and [`write_state`](Self::write_state) can begin now.
+    pub fn wants_state(&self) -> bool {
+        let Some(dir) = self.dir.as_ref().filter(|_| self.compaction.is_wanted) else {
+            return false;
+        };
+        (self.next.is_none() || dir.is_synced()) && self.compaction.may_begin(dir)
     }
 
     /// Starts to write this snapshot of the current state in full. The actor does not know of it, as with a backup.
-    pub fn replace_damaged(&mut self, current: Stored) {
+    pub fn write_state(&mut self, current: Stored) {
         let Some(dir) = &self.dir else { return };
+        let until = current.snapshot.until;
         self.compaction.is_wanted = false;
-        self.replacement = current.snapshot.until;
+        self.replacement = until;
+        if dir.is_synced() {
+            if let Some(former) = self.copy.replace(until) {
+                dir.remove(Form::Copy, former);
+            }
+            dir.request(Form::Copy, until);
+        }
         self.compaction.follow(Some(current));
         self.compaction.begin(dir);
         self.compaction.release();

@@ -49,7 +49,8 @@ impl FetchedFile {
 impl Snapshotter {
     /// Returns the snapshot with this end for another leader, which may be gone. Does no IO.
     pub fn for_leader(&self, until: Instance) -> Option<Arc<FetchedFile>> {
-        self.fetched_file(Form::Complete, until)
+        let is_copy = self.copy == Some(until) && self.compaction.writing.is_none();
+        self.fetched_file(if is_copy { Form::Copy } else { Form::Complete }, until)
     }
 
     /// Returns the snapshot with this end for a backup, if it is written. It names its [origin](super::origin), so its bytes

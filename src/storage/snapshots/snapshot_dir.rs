@@ -77,12 +77,15 @@ pub(super) enum Form {
     Fetched,
     /// A snapshot that exists only because clients fetch it as a backup.
     Backup,
+    /// A snapshot that exists only because leaders fetch it, of a machine that is [its own](super::synced).
+    Copy,
     /// A [checkpoint] that is being written.
     Checkpoint,
 }
 
 impl Form {
-    const TEMPORARY: [Form; 4] = [Form::Written, Form::Fetched, Form::Backup, Form::Checkpoint];
+    const TEMPORARY: [Form; 5] =
+        [Form::Written, Form::Fetched, Form::Backup, Form::Copy, Form::Checkpoint];
 
     fn suffix(self) -> &'static str {
         match self {
@@ -90,6 +93,7 @@ impl Form {
             Form::Written => UNFINISHED,
             Form::Fetched => ".fetched.unfinished",
             Form::Backup => ".backup.unfinished",
+            Form::Copy => ".copy.unfinished",
             Form::Checkpoint => ".checkpoint.unfinished",
         }
     }
@@ -168,6 +172,15 @@ impl SnapshotDir {
         &self.environment
     }
 
+    /// Returns true if the state machine is [its own snapshot](super::synced).
+    pub(super) fn is_synced(&self) -> bool {
+        self.machine.is_own_snapshot()
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
     pub(super) fn buggify(&self) -> Buggify {
         self.environment.buggify()
     }
@@ -200,7 +213,7 @@ impl SnapshotDir {
     }
 
     /// The first instance after each snapshot, starting with the last snapshot.
-    fn ends(folder: &dyn Folder) -> io::Result<Vec<Instance>> {
+    pub(super) fn ends(folder: &dyn Folder) -> io::Result<Vec<Instance>> {
         let mut all: Vec<Instance> = folder.names()?.iter().filter_map(|name| end(name)).collect();
         all.sort_unstable_by(|one, other| other.cmp(one));
         Ok(all)
@@ -292,19 +305,14 @@ impl SnapshotDir {
         decrees: &Spans,
         progress: &Progress,
     ) -> io::Result<bool> {
-        let (mut folder, until) = (self.folder(), stored.snapshot.until);
+        let (folder, until) = (self.folder(), stored.snapshot.until);
         let (full, first) = (self.last_full(until), decrees.first().unwrap_or(until));
         let before = Self::increments_from(&*folder, full.unwrap_or(until))?;
         let reach = full.map(|full| before.last().map_or(full, |last| last.end));
         if first == until || reach < Some(first) {
             return self.put(stored, Some(progress)).map(|()| false);
         }
-        // The log grows in memory until the increment is durable, so there are no pauses.
-        self.write_file(Form::Written, until, Some(progress), 0, |out| {
-            increment::write(self, decrees, |_| (), out)
-        })?;
-        folder.rename(&Form::Written.name(until), &increment::name(&(first..until)))?;
-        folder.sync()?;
+        self.put_increment(decrees, progress)?;
         let bytes: u64 =
             before.iter().filter_map(|it| folder.length(&increment::name(it)).ok()).sum();
         let bytes = bytes + decrees.size() as u64;
@@ -318,6 +326,18 @@ impl SnapshotDir {
             self.prune(1)?;
         }
         Ok(bytes >= size / 4 * 3)
+    }
+
+    /// Writes consecutive decrees, if there are any. They are durable when the call returns.
+    pub(super) fn put_increment(&self, decrees: &Spans, progress: &Progress) -> io::Result<()> {
+        let Some((first, end)) = decrees.first().zip(decrees.end()) else { return Ok(()) };
+        // The log grows in memory until the increment is durable, so there are no pauses.
+        self.write_file(Form::Written, end, Some(progress), 0, |out| {
+            increment::write(self, decrees, |_| (), out)
+        })?;
+        let mut folder = self.folder();
+        folder.rename(&Form::Written.name(end), &increment::name(&(first..end)))?;
+        folder.sync()
     }
 
     /// The size of all increments, also of those that the last full snapshot covers.
@@ -359,6 +379,11 @@ impl SnapshotDir {
         }
     }
 
+    /// Makes the [first](Self::first) snapshot durable.
+    pub fn put_first(&self, first: &Stored) -> io::Result<()> {
+        if self.is_synced() { self.put_synced(first) } else { self.put(first, None) }
+    }
+
     /// The first snapshot of a cluster that [begins](super::beginning) with the state in this file.
     pub fn first(&self, file: &SnapshotFile, begins: StateDigest) -> Result<Stored, SnapshotError> {
         let progress = Progress::default();
@@ -386,7 +411,7 @@ impl SnapshotDir {
     }
 
     /// Checks a snapshot that was fetched, and renames its file to the final name. The snapshot is durable when the
-    /// call returns.
+    /// call returns, unless its state machine is its own snapshot: that one is saved once the leader has taken it.
     pub(super) fn take_on(
         &self,
         until: Instance,
@@ -400,6 +425,10 @@ impl SnapshotDir {
         self.read(&name, progress).and_then(|stored| {
             if stored.snapshot.until != until {
                 return Err(SnapshotError::Damaged);
+            }
+            if self.is_synced() {
+                self.remove(Form::Fetched, until);
+                return Ok(stored);
             }
             self.folder().open(&name)?.sync()?;
             self.finish(Form::Fetched, until)?;
@@ -416,6 +445,9 @@ impl SnapshotDir {
 
     /// Writes a full snapshot of a state that is already durable. Deletes older files first, to make room.
     pub(super) fn compact(&self, stored: &Stored, progress: &Progress) -> io::Result<()> {
+        if self.is_synced() {
+            return self.write(stored, Form::Copy, Some(progress));
+        }
         self.prune(1)?;
         if self.environment.happens(Site::EarlySnapshotRetries, 0.25) {
             return Err(io::Error::other("this compaction fails on purpose"));
