@@ -165,6 +165,20 @@ fn at_ten_times_its_rate_a_cluster_answers_in_time_and_is_quick_again_afterwards
     }
 }
 
+/// A request waits unread while a command runs, and its client's timeout runs meanwhile.
+#[test]
+fn a_primary_with_long_turns_spends_them_on_commands_that_it_answers_in_time() {
+    let mut settings = members(1);
+    settings.machines[0].apply = 150 * MILLI;
+    let mut cluster = Script::new(settings);
+    cluster.put();
+    // The primary must first measure its state machine.
+    asked_and_done(&mut cluster, 10, 50 * MILLI);
+    cluster.pass(SECOND);
+    let (_, done) = asked_and_done(&mut cluster, 10, 50 * MILLI);
+    assert!(done >= 20, "{done} are done in four seconds, of at most 26");
+}
+
 #[test]
 fn clients_with_long_timeouts_are_served_in_order_and_repeat_little() {
     let mut cluster = slow_cluster();

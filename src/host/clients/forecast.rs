@@ -10,6 +10,8 @@ const USUAL_MARGIN: Duration = Duration::from_millis(100);
 /// The time until a request that arrives now is answered.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Forecast {
+    /// The time for which it may have waited unread, while the last turn ran. Its client's timeout has run since then.
+    pub(super) unread: Duration,
     /// The time in the queue.
     pub(super) queued: Duration,
     /// The time from leaving the queue until the answer.
@@ -24,7 +26,7 @@ impl Forecast {
     /// Returns true if the answer will probably reach a client that waits for `timeout`.
     pub(super) fn is_within(self, timeout: Duration) -> bool {
         let margin = self.in_flight.min(USUAL_MARGIN).max(self.in_flight / 2);
-        self.total().saturating_add(margin) <= timeout
+        self.total().saturating_add(margin) <= timeout.saturating_sub(self.unread)
     }
 
     /// Returns how long a refused client should wait before it tries again. The primary is then only about halfway

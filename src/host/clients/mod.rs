@@ -91,6 +91,8 @@ pub struct Clients {
     reads: Lane,
     /// When the current turn began, and the first log position that was not applied then.
     turn: Option<(Instant, Instance)>,
+    /// How long the last turn has taken.
+    last_turn: Duration,
     /// The number of reads that were answered in earlier turns.
     answered_reads: u64,
     /// New commands must stay below this log position, while followers have a long [backlog](self::backlog) to apply.
@@ -203,6 +205,7 @@ impl Clients {
     pub fn end_turn(&mut self, view: View<'_>, out: &Outbox) {
         let Some((began, applied)) = self.turn.take() else { return };
         let took = view.now.saturating_duration_since(began);
+        self.last_turn = took;
         self.commands.end_turn(view.end().0.saturating_sub(applied.0), took, view.now);
 
         let reads = out.answered_reads - self.answered_reads;
@@ -278,6 +281,7 @@ impl Clients {
             ahead.items as f64 / max_requests as f64,
         );
         Forecast {
+            unread: self.last_turn,
             queued: lane
                 .window
                 .round_trip

@@ -60,7 +60,7 @@ impl ServiceRate {
 
     /// Returns true if so many requests in flight leave the state machine no pause before further ones can arrive.
     pub(super) fn is_busy_with(&self, requests: usize) -> bool {
-        requests >= MIN_REQUESTS && self.time_for(requests) >= BASE_WORK
+        self.time_for(requests) >= BASE_WORK
     }
 
     /// Forgets an old estimate. A high limit stays, so that a burst after a pause takes no further round trips.
