@@ -67,8 +67,8 @@ struct Peer {
     /// Invariant: this is one of `connections`, and is established.
     current: Option<ConnectionHandle>,
     queue: SendQueue,
-    /// A client's last small frame, if its connection was silent. The next connection sends it again: the client would
-    /// otherwise turn to the next member, just as this one can be reached.
+    /// The last small frame, if its connection was silent. The next connection sends it again. A client would otherwise turn
+    /// to the next member just as this one can be reached, and a member's peer would not learn who has called.
     doubtful: Option<QueuedFrame>,
     /// True once a frame was addressed to a member here. Only such a peer is dialled.
     is_member: bool,
@@ -223,7 +223,7 @@ impl Connections {
         output: &mut dyn Output,
     ) -> io::Result<()> {
         let QueuedFrame { needs_stream, since: now, .. } = frame;
-        let is_doubtful = self.settings.role.is_none()
+        let is_doubtful = !lane.has_windows()
             && !needs_stream
             && self.current(address).is_some_and(|(_, it)| it.is_silent(self.silence(), now));
         let peer = self.peers.get_mut(&address).ok_or(io::ErrorKind::NotConnected)?;

@@ -63,17 +63,19 @@ fn a_member_that_has_restarted_resets_the_connections_of_its_predecessor() {
 }
 
 #[test]
-fn the_frame_for_which_a_client_dials_again_is_not_lost() {
-    let mut network = Network::new();
-    let (member, client) = (network.member(1), network.client(2));
-    network.time_to_reach(client, member);
-    // The client takes no reset from another role, nor from one with other keys.
-    network.open(member, Some("n1/acceptor".to_owned()), keys(&[member_key(), writer_key()]));
-    network.send(client, member, b"first");
-    network.pass(2 * SECOND);
-    network.send(client, member, b"again");
-    network.pass(20 * MILLI);
-    assert_eq!(network.frames(member), [b"again"]);
+fn the_frame_for_which_a_client_or_a_member_dials_again_is_not_lost() {
+    for open in [Network::client, Network::member] {
+        let mut network = Network::new();
+        let (member, caller) = (network.member(1), open(&mut network, 2));
+        network.time_to_reach(caller, member);
+        // The caller takes no reset from another role, nor from one with other keys.
+        network.open(member, Some("n1/acceptor".to_owned()), keys(&[member_key(), writer_key()]));
+        network.send(caller, member, b"first");
+        network.pass(2 * SECOND);
+        network.send(caller, member, b"again");
+        network.pass(20 * MILLI);
+        assert_eq!(network.frames(member), [b"again"]);
+    }
 }
 
 #[test]
