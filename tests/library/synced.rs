@@ -9,6 +9,7 @@ use synod_paxos::{AnyStateMachine, Context, Instance};
 
 use super::script::{MILLI, SECOND, Script, members};
 use crate::env::buggify::{Buggify, Site};
+use crate::env::folder::Folder;
 use crate::env::tree::{TemporaryTree, Tree, copy_folder};
 use crate::model::simulation::cluster::machines::{Features, Program};
 use crate::model::simulation::cluster::settings::Settings;
@@ -106,6 +107,48 @@ fn a_member_that_has_missed_more_than_the_tail_gets_a_copy_which_is_deleted_afte
     cluster.pass(FETCHED_FOR + SECOND);
     assert_eq!([0, 2].map(|member| files(&cluster, member, PREFIX)), [0, 0]);
     cluster.finish();
+}
+
+#[test]
+fn a_copy_that_has_failed_is_soon_tried_again() {
+    let mut cluster = three(on_disk(true));
+    cluster.kill(2);
+    put(&mut cluster, 10);
+    // No primary has a tail now.
+    (0..2).for_each(|member| cluster.kill(member));
+    for member in 0..2 {
+        let mut disk = cluster.members[member].roles[0].disk.clone();
+        for name in disk.file_names().iter().filter(|name| name.starts_with(INCREMENT_PREFIX)) {
+            disk.remove(name).unwrap();
+        }
+        cluster.start(member);
+    }
+    let primary = cluster.primary();
+    let disk = cluster.members[primary].roles[0].disk.clone();
+    disk.refuse_snapshots(true);
+    cluster.start(2);
+    cluster.pass(SECOND);
+    assert!(!has_fetched(&cluster, 2));
+    disk.refuse_snapshots(false);
+    let took = cluster.until(|cluster| has_fetched(cluster, 2));
+    assert!(took < SECOND, "{took:?}");
+    cluster.finish();
+}
+
+#[test]
+fn a_program_that_is_too_old_for_the_last_checkpoint_does_not_start_from_an_earlier_one() {
+    let features = Features { has_versions: true, ..on_disk(true).features() };
+    let mut cluster = three(Program::Fragile(features));
+    put(&mut cluster, 10);
+    assert_eq!(cluster.leader(2).snapshots().kept().unwrap().machine.active(), 1);
+    let kept = cluster.leader(2).snapshots().kept_until();
+    cluster.kill(2);
+    cluster.members[2].software.is_old = true;
+    cluster.members[2].software.was_rolled_back = true;
+    cluster.start(2);
+    cluster.until(|cluster| cluster.members[2].is_up());
+    assert!(!cluster.members[2].software.is_old, "the operator was told to upgrade");
+    assert_eq!(cluster.leader(2).snapshots().kept_until(), kept);
 }
 
 #[test]

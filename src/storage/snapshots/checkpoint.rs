@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use synod_paxos::{AnyStateMachine, Instance, PAXOS, RestoreError, Snapshot, StateMachine};
 
-use super::snapshot_dir::{Form, LastStateError, SnapshotDir, SnapshotFile, Stored};
+use super::snapshot_dir::{Form, LastStateError, SnapshotDir, SnapshotError, SnapshotFile, Stored};
 use crate::env::buggify::Site;
 
 pub const PREFIX: &str = "checkpoint-";
@@ -114,11 +114,18 @@ impl SnapshotDir {
             Some(end) => self.reach(*until) == end,
             None => true,
         };
-        let mut checkpoints = self.checkpoints().into_iter().filter(leads_there);
-        match checkpoints.find_map(|until| self.checkpoint(until, own)) {
-            Some(checkpoint) => self.with_increments(checkpoint).map(Some),
-            None => self.last(),
+        let names = self.folder().names().map_err(LastStateError::Folder)?;
+        for until in names.iter().rev().filter_map(|name| self::end(name)).filter(leads_there) {
+            match self.checkpoint(until, own) {
+                Ok(Some(checkpoint)) => return self.with_increments(checkpoint).map(Some),
+                // No full snapshot would make up for it.
+                Err(error) if self.is_synced() => {
+                    return Err(LastStateError::File(name(until), error));
+                }
+                Ok(None) | Err(_) => {}
+            }
         }
+        self.last()
     }
 
     /// Returns the state with which a leader starts, and gives it the files that this kind of machine needs. An earlier
@@ -129,8 +136,8 @@ impl SnapshotDir {
         let newest = self.checkpoints().first().copied();
         if until < newest && self.is_synced() {
             tracing::warn!(
-                "{}: the last checkpoint is damaged, or the state machine has lost commands that it had synced. This \
-                 leader needs the state of another. If there is none, restore a backup",
+                "{}: the state machine lacks commands that it had synced, so this leader needs the state of another. \
+                 If there is none, restore a backup",
                 self.path().display()
             );
         }
@@ -147,18 +154,22 @@ impl SnapshotDir {
         Ok(Some(last))
     }
 
-    fn checkpoint(&self, until: Instance, own: &AnyStateMachine) -> Option<Stored> {
-        let file = SnapshotFile::open(self.folder(), &name(until)).ok()?;
+    /// Returns `None` if the machine lacks some of its commands.
+    fn checkpoint(
+        &self,
+        until: Instance,
+        own: &AnyStateMachine,
+    ) -> Result<Option<Stored>, SnapshotError> {
+        let file = SnapshotFile::open(self.folder(), &name(until))?;
         let stand_in = AnyStateMachine::new(Applied::default());
-        let Stored { snapshot, chain } =
-            file.stored(&self.cluster, &stand_in, &mut |_| Ok(())).ok()?;
-        let (applied, active) =
-            (*snapshot.machine.downcast_ref::<Applied>()?, snapshot.machine.active());
-        own.knows(active).ok()?;
+        let Stored { snapshot, chain } = file.stored(&self.cluster, &stand_in, &mut |_| Ok(()))?;
+        let applied: Applied = *snapshot.machine.downcast_ref().ok_or(SnapshotError::Damaged)?;
+        let active = snapshot.machine.active();
+        own.knows(active)?;
         let machine =
             Arc::new(AnyStateMachine::of(Box::new(applied), Some(applied.0)).with_active(active));
         let snapshot =
-            Snapshot { machine, ..Arc::unwrap_or_clone(snapshot) }.with_machine(own, &PAXOS)?;
-        Some(Stored { snapshot: Arc::new(snapshot), chain })
+            Snapshot { machine, ..Arc::unwrap_or_clone(snapshot) }.with_machine(own, &PAXOS);
+        Ok(snapshot.map(|snapshot| Stored { snapshot: Arc::new(snapshot), chain }))
     }
 }

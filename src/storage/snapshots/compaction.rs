@@ -14,6 +14,11 @@ use crate::storage::disk_machine::OnDisk;
 /// writes would report it for ever.
 const COMPACTION_TROUBLE_AGE: Duration = Duration::from_secs(300);
 
+/// While another leader waits for the snapshot, a failed attempt is repeated after this time, or after so many times as long
+/// as it has taken.
+const SHORT_PAUSE: Duration = Duration::from_millis(250);
+const PAUSE_PER_ATTEMPT: u32 = 4;
+
 /// Replaces increments by a full snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Compaction {
@@ -22,11 +27,14 @@ pub(super) struct Compaction {
     pub(super) last: Option<Stored>,
     /// Its end, which stays known when it is [released](Compaction::release).
     pub(super) until: Instance,
-    /// True if a file is damaged, and a full snapshot must replace it.
+    /// True if another leader needs a full snapshot, and this one has none that is sound.
     pub(super) is_wanted: bool,
     pub(super) writing: Option<Background<()>>,
     /// The time of the next attempt after an error.
     rests_until: Option<Instant>,
+    /// The same if the snapshot is wanted.
+    wanted_at: Option<Instant>,
+    began_at: Option<Instant>,
     /// Why the last attempt has failed.
     pub(super) trouble: Option<Trouble>,
 }
@@ -43,7 +51,8 @@ impl Compaction {
     }
 
     pub(super) fn may_begin(&self, dir: &SnapshotDir) -> bool {
-        self.writing.is_none() && self.rests_until <= Some(dir.environment().now())
+        let due = if self.is_wanted { self.wanted_at } else { self.rests_until };
+        self.writing.is_none() && due <= Some(dir.environment().now())
     }
 
     /// Starts to write the last durable snapshot in full, unless an attempt is running or has just failed.
@@ -57,6 +66,8 @@ impl Compaction {
                 written
             };
             self.writing = Background::begin(dir, compact).ok();
+            self.is_wanted = false;
+            self.began_at = Some(dir.environment().now());
             self.last.take_if(|last| {
                 self.writing.is_some() && last.snapshot.machine.has_applied().is_some()
             });
@@ -88,7 +99,10 @@ impl Compaction {
         match &written {
             Ok(()) => self.trouble = None,
             Err(error) => {
+                let attempt = self.began_at.map_or(Duration::ZERO, |began| now - began);
                 self.rests_until = Some(now + pause);
+                self.wanted_at =
+                    Some(now + pause.min(SHORT_PAUSE.max(PAUSE_PER_ATTEMPT * attempt)));
                 Trouble::note(&mut self.trouble, Task::Save, error);
             }
         }

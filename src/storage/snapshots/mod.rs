@@ -195,7 +195,7 @@ impl Snapshotter {
                     self.compaction.trouble = None;
                 }
                 let is_early = dir.environment().happens(Site::EarlyCompactions, 0.25);
-                if std::mem::take(&mut self.compaction.is_wanted) || is_full_due || is_early {
+                if self.compaction.is_wanted || is_full_due || is_early {
                     self.compaction.begin(dir);
                 }
                 self.compaction.release();
@@ -257,9 +257,8 @@ impl Snapshotter {
         }
         let until = self.compaction.until;
         if !matches!(decrees, Ok(Some(_))) && from < until && dir.last_full(until) <= Some(from) {
+            self.compaction.is_wanted = self.compaction.writing.is_none();
             self.compaction.begin(dir);
-            self.compaction.is_wanted =
-                self.compaction.last.is_none() && self.compaction.writing.is_none();
         }
         decrees
     }
@@ -276,7 +275,6 @@ impl Snapshotter {
     pub fn write_state(&mut self, current: Stored) {
         let Some(dir) = &self.dir else { return };
         let until = current.snapshot.until;
-        self.compaction.is_wanted = false;
         self.replacement = until;
         if dir.is_synced() {
             if let Some(former) = self.copy.replace(until) {
