@@ -9,6 +9,7 @@ use super::clients::Clients;
 use super::clients::backlog::Backlog;
 use super::events::Heard;
 use super::liveness::handover::Handover;
+use super::liveness::reachability::Reachability;
 use super::machine::digests::Digests;
 use super::machine::divergence::Divergence;
 use super::machine::readers::Readers;
@@ -116,11 +117,17 @@ impl LeaderServices {
 
 /// Around each step of the actor, and before its messages leave.
 impl LeaderServices {
-    /// Returns true if the actor must not get this input. A leader that could not serve soon does not take over.
+    /// Returns true if the actor must not get this input. A leader that could not serve soon does not take over, and neither
+    /// does one that nobody can dial: it would hand back at once.
     #[inline]
-    pub(super) fn withholds(&self, input: &Input<'_>, view: View<'_>) -> bool {
+    pub(super) fn withholds(
+        &self,
+        input: &Input<'_>,
+        reachability: &Reachability,
+        view: View<'_>,
+    ) -> bool {
         let is_handover = matches!(Heard::of_input(input), Some((_, Heard::Handover)));
-        (is_handover && self.backlog.is_far_behind(view))
+        (is_handover && (self.backlog.is_far_behind(view) || reachability.is_unreachable(view.now)))
             || self.divergence.as_ref().is_some_and(|divergence| divergence.ignores(input, view))
     }
 

@@ -386,7 +386,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     /// Gives the actor one input. Its effects wait in the outbox.
     fn step(&mut self, input: Input<'_>) {
         let view = self.core.view();
-        if self.role.leader().is_some_and(|leader| leader.withholds(&input, view)) {
+        let reachability = &self.liveness.reachability;
+        if self.role.leader().is_some_and(|leader| leader.withholds(&input, reachability, view)) {
             return;
         }
         self.liveness.silence.on_input(&input, view.now);

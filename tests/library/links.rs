@@ -324,6 +324,19 @@ fn a_member_that_only_can_dial_votes_soon_at_each_new_address_and_does_not_stay_
     }
 }
 
+/// It would hand over again at once, maybe to the leader that has asked it.
+#[test]
+fn a_member_that_only_can_dial_does_not_take_over() {
+    let mut cluster = Script::new(Settings { displaced: Some(2), ..with_quic() });
+    cluster.elect(0);
+    cluster.pass(3 * SECOND);
+    let elections = cluster.elections().len();
+    cluster.stop(0);
+    cluster.pass(3 * SECOND);
+    let elected = cluster.elections()[elections..].iter().map(|(_, ballot)| ballot.leader.0);
+    assert_eq!(Vec::from_iter(elected), [1]);
+}
+
 #[test]
 fn a_primary_hands_over_if_it_loses_two_packets_in_five_and_not_for_one_bad_link() {
     for (links, stays) in [(&[(0, 1), (0, 2)][..], false), (&[(0, 1)], true)] {
