@@ -63,7 +63,8 @@ impl ElectionChecker {
         // The candidate saves its round first, and the challenger may be saving something too.
         // Each of the two may also be in the middle of a slow command.
         let busy = 8 * cluster.settings.slowest_sync() + 2 * cluster.settings.slowest_apply();
-        let heard_after = network.delay + network.jitter + busy;
+        let queued = network.uplink.map_or(Time::ZERO, |uplink| uplink.queue);
+        let heard_after = queued + network.delay + network.jitter + busy;
         let timeout =
             cluster.config.timing.election.as_ref().map_or(Time::ZERO, |range| range.start);
         if (heard_after + Time::from_millis(10)..timeout).contains(&after) {

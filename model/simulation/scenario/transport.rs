@@ -26,7 +26,10 @@ pub(super) fn draw(random: &mut Rng, cluster: &mut Settings, load: &Load, faults
     cluster.has_certificates = cluster.has_keys && !needs_keys && random.bool();
     // A change of members is refused unless all can dial the new address, and a member with another file is nobody's peer.
     let stays = !cluster.has_spares() && !faults.iter().any(|planned| planned.fault.is_mistake());
+    // Its peers keep dialling where they expect it, and those bytes would count as waste of the surge.
+    let is_measured = load.surge.as_ref().is_some_and(|surge| surge.is_checked);
     if stays && one_in(random, 3) {
-        cluster.displaced = Some(random.usize(..cluster.machines.len()));
+        let member = random.usize(..cluster.machines.len());
+        cluster.displaced = (!is_measured).then_some(member);
     }
 }
