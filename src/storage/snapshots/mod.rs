@@ -202,39 +202,44 @@ impl Snapshotter {
                 return Ok(true);
             }
         }
-        if let Some(next) = &self.next
-            && self.rests_until.is_none_or(|until| until <= now)
-        {
-            // If no thread can be started, the next attempt comes later, too.
-            self.rests_until = Some(now + pause);
-            // During a compaction, the folder still has the increments that it replaces.
-            let is_compacting = self.compaction.writing.is_some();
-            let (until, (next, since)) = (next.0.snapshot.until, next.clone());
-            let history = self.history.clone();
-            let tail = Arc::clone(&self.tail);
-            let in_demand = self.demand.first(now);
-            let writing = Background::begin(dir, move |dir, progress| {
-                match history {
-                    Some(history) => dir.put_history(&history, progress)?,
-                    None if next.snapshot.epoch.number > 0 => dir.remove_history(),
-                    None => {}
-                }
-                if dir.is_synced() {
-                    // Without the tail, another leader needs a copy. That is no reason to hold up the log.
-                    if let Err(error) = dir.put_tail(&tail, in_demand, progress) {
-                        tracing::debug!(%error, "cannot save the tail of the log");
-                    }
-                    return dir.put_synced(&next).map(|()| false);
-                }
-                let is_full_due = dir.put_after(&next, &since, progress)?;
-                dir.put_checkpoint(&next);
-                Ok(is_full_due && !is_compacting)
-            });
-            let writing =
-                writing.inspect_err(|error| Trouble::note(&mut self.trouble, Task::Save, error))?;
-            self.writing = Some((until, writing));
+        if self.rests_until.is_none_or(|until| until <= now) {
+            self.begin_next(now, pause)?;
         }
         Ok(false)
+    }
+
+    /// Starts the thread that writes the next snapshot, if there is one.
+    fn begin_next(&mut self, now: Instant, pause: Duration) -> io::Result<()> {
+        let (Some(dir), Some(next)) = (&self.dir, &self.next) else { return Ok(()) };
+        // If no thread can be started, the next attempt comes later, too.
+        self.rests_until = Some(now + pause);
+        // During a compaction, the folder still has the increments that it replaces.
+        let is_compacting = self.compaction.writing.is_some();
+        let (until, (next, since)) = (next.0.snapshot.until, next.clone());
+        let history = self.history.clone();
+        let tail = Arc::clone(&self.tail);
+        let in_demand = self.demand.first(now);
+        let writing = Background::begin(dir, move |dir, progress| {
+            match history {
+                Some(history) => dir.put_history(&history, progress)?,
+                None if next.snapshot.epoch.number > 0 => dir.remove_history(),
+                None => {}
+            }
+            if dir.is_synced() {
+                // Without the tail, another leader needs a copy. That is no reason to hold up the log.
+                if let Err(error) = dir.put_tail(&tail, in_demand, progress) {
+                    tracing::debug!(%error, "cannot save the tail of the log");
+                }
+                return dir.put_synced(&next).map(|()| false);
+            }
+            let is_full_due = dir.put_after(&next, &since, progress)?;
+            dir.put_checkpoint(&next);
+            Ok(is_full_due && !is_compacting)
+        });
+        let writing =
+            writing.inspect_err(|error| Trouble::note(&mut self.trouble, Task::Save, error))?;
+        self.writing = Some((until, writing));
+        Ok(())
     }
 
     /// Reads some trimmed decrees from this instance on; `None` if no increment or history has this instance.
