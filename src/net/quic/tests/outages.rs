@@ -68,6 +68,8 @@ fn the_frame_for_which_a_client_or_a_member_dials_again_is_not_lost() {
         let mut network = Network::new();
         let (member, caller) = (network.member(1), open(&mut network, 2));
         network.time_to_reach(caller, member);
+        // No acknowledgement may be under way.
+        network.pass(100 * MILLI);
         // The caller takes no reset from another role, nor from one with other keys.
         network.open(member, Some("n1/acceptor".to_owned()), keys(&[member_key(), writer_key()]));
         network.send(caller, member, b"first");
