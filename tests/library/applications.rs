@@ -31,6 +31,12 @@ fn last(member: &Member) -> String {
     member.reader::<Sizes>().current().wait(WITHIN).unwrap().0.last().unwrap().clone()
 }
 
+/// An election may have followed the last command, and has an entry too.
+fn last_size(member: &Member) -> usize {
+    let view = member.reader::<Sizes>().current().wait(WITHIN).unwrap();
+    view.0.iter().rev().find_map(|it| it.parse().ok()).unwrap()
+}
+
 #[test]
 fn each_member_shows_what_is_done_and_without_a_quorum_only_what_it_has() {
     let mut cluster = Cluster::start("looks", Sizes::default());
@@ -38,7 +44,7 @@ fn each_member_shows_what_is_done_and_without_a_quorum_only_what_it_has() {
     let mut client = Client::new(&cluster.config).unwrap();
     for size in 1..20 {
         let instance = done(&mut client, &vec![0; size]).instance;
-        assert_eq!(last(&cluster.members[size % 3]), size.to_string());
+        assert_eq!(last_size(&cluster.members[size % 3]), size);
         let looks = run(cluster.members.iter().map(|it| it.reader::<Sizes>().after(instance)));
         assert!(looks.iter().all(|it| it.as_ref().unwrap().0.contains(&size.to_string())));
     }
@@ -66,7 +72,7 @@ fn a_command_arrives_whole_up_to_the_limit_of_its_machine() {
             done(&mut client, &command(size)).answer,
             Answer::Reply(hash.as_bytes()[..].into())
         );
-        assert!(large.members.iter().all(|member| last(member) == size.to_string()));
+        assert!(large.members.iter().all(|member| last_size(member) == size));
     }
     for (config, size) in
         [(&large.config, LARGEST_COMMAND + 1), (&usual.config, 32_769), (&usual.config, 100_000)]

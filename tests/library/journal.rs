@@ -578,7 +578,10 @@ fn the_thread_that_makes_segments_ends_with_the_journal() {
     let (mut journal, found) = open();
     assert_eq!(found, batches * 64);
     wait_until("no segment is made", &|| makers() == 0 && size() >= SEGMENT);
-    while !folder.join("journal-00000002").exists() {
+    // If that thread was slow at first, the journal has several segments already.
+    let mut segments = (2..).map(|number| folder.join(format!("journal-{number:08}")));
+    let next = segments.find(|segment| !segment.exists()).unwrap();
+    while !next.exists() {
         journal.append(batch()).unwrap();
         batches += 1;
     }
