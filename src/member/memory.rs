@@ -10,9 +10,10 @@ use crate::config::{ClusterConfig, MemberConfig};
 use crate::env::panics::holding_panics;
 use crate::system::memory_of_bsd;
 
-/// The memory that a member needs for each byte of its store, at most: three versions of the store while a snapshot is
-/// written, and twice its size for the leader's log and for the acceptor's votes. docs/figures.md has measurements.
-const FACTOR: u64 = 8;
+/// The memory that a member needs for each byte of its store: two versions of the store while a snapshot is written or
+/// fetched, and a quarter each for the leader's log, the acceptor's votes, the last increment and the allocator.
+/// docs/figures.md has measurements.
+const FACTOR: u64 = 3;
 
 /// The memory that a member needs in addition, for clients, queues, and the log of a small store.
 const BASE: u64 = 384 << 20;

@@ -52,8 +52,8 @@ pub const KEPT_BYTES: u64 = 8 << 20;
 /// A leader whose state machine is its own snapshot keeps so many times as much, because it has no increments.
 pub const KEPT_FACTOR: u64 = 4;
 
-/// While a primary writes a snapshot, its log may reach twice the size of a full state machine,
-/// plus this many bytes.
+/// While a primary writes a snapshot, its log may reach a quarter of the size of a full state machine,
+/// plus this many bytes. If the state machine is its own snapshot, the log may reach one and a half times this many.
 pub const LOG_SLACK: u64 = 64 << 20;
 
 /// The maximum size of a message without its decrees and payloads, in bytes.

@@ -614,10 +614,10 @@ fn with_little_memory() -> Script {
     cluster
 }
 
-/// Writes until the member's log has twice the store's limit and the slack. It must then wait for its snapshot.
+/// Writes until the member's log has a quarter of the store's limit and the slack. It must then wait for its snapshot.
 fn fill_log(cluster: &mut Script, member: usize) {
     let kept = cluster.leader(member).snapshots().kept_until();
-    while cluster.leader(member).learner().bytes() <= 2 * 1000 + 4096 {
+    while cluster.leader(member).learner().bytes() <= 1000 / 4 + 4096 {
         put_bytes(cluster, 300);
     }
     assert_eq!(cluster.leader(member).snapshots().kept_until(), kept);

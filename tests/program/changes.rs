@@ -188,7 +188,7 @@ fn a_member_with_too_little_memory_is_refused() {
     let (_members, at) = (cluster.start(&log), places());
     fill(&cluster, 700);
     let mut small = std::process::Command::new("sh");
-    small.args(["-c", "ulimit -v 1000000 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_synod")]);
+    small.args(["-c", "ulimit -v 880000 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_synod")]);
     small.args(with(&["node", "n4", "--join", CONFIG[0], CONFIG[1]], &at));
     small.current_dir(&*cluster.folder).env("MALLOC_ARENA_MAX", "2");
     let _new = Member::spawn("n4", small, &log);

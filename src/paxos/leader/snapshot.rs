@@ -226,8 +226,10 @@ impl KnownSnapshots {
 impl State {
     /// Whether the log has become too long for the memory while a snapshot is being written.
     pub fn must_wait_for_snapshot(&self, setup: &Setup) -> bool {
-        let most = setup.store.saturating_mul(2).saturating_add(setup.capacities.log_slack);
-        self.snapshots.saving.is_some() && self.learner.bytes() > most
+        let Some(saving) = &self.snapshots.saving else { return false };
+        let slack = setup.capacities.log_slack;
+        let for_state = if saving.machine.is_own_snapshot() { slack / 2 } else { setup.store / 4 };
+        self.learner.bytes() > slack.saturating_add(for_state)
     }
 
     /// Continues after the last snapshot in storage, if there is one, and with the state machine on disk.
