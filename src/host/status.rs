@@ -120,8 +120,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let findings =
             if is_check_due || is_reading_due { self.findings_of_services() } else { Vec::new() };
         if is_check_due {
-            let progress = self.role.leader().and_then(|leader| leader.snapshots.progress());
-            let transferred = progress.map(|progress| progress.done);
+            let transferred = self.role.leader().and_then(|leader| leader.snapshots.transferred());
             self.telemetry.check_progress(transferred, &findings, &self.liveness.silence, view);
         }
         let network = || self.outbound.network(view.now);

@@ -749,6 +749,32 @@ fn a_turn_does_not_wait_for_an_earlier_snapshot() {
     assert!(snapshotter.offer(Instance(3)).is_none() && snapshotter.offer(Instance(4)).is_some());
 }
 
+#[test]
+fn a_follower_makes_a_copy_only_for_a_leader_that_gets_no_further() {
+    let Machine { clock, shelf, .. } = machine();
+    let mut snapshotter = Snapshotter::new(shelf.clone());
+    let mut wants_state_for = |from| {
+        clock.pass(Duration::from_millis(600));
+        assert_eq!(snapshotter.offer_copy(Instance(from), true), None);
+        snapshotter.wants_state()
+    };
+    assert_eq!([1, 2, 3, 3, 3].map(&mut wants_state_for), [false, false, false, false, true]);
+
+    let mut of_primary = Snapshotter::new(shelf);
+    of_primary.offer_copy(Instance(1), false);
+    assert!(of_primary.wants_state());
+}
+
+#[test]
+fn a_copy_that_is_being_written_counts_as_progress_of_the_leader_that_waits_for_it() {
+    let mut snapshotter = Snapshotter::new(machine().shelf);
+    let told = [10, 20].map(|bytes| {
+        snapshotter.hear(Id::from(1), Transfer::Copying(bytes), Instance(0)).unwrap();
+        snapshotter.transferred()
+    });
+    assert_eq!(told, [Some(10), Some(20)]);
+}
+
 /// Clients fetch backups one after another, while commands are applied. The leader keeps no more than two backups, and
 /// deletes them when nobody needs them any more.
 #[test]

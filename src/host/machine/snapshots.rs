@@ -22,7 +22,7 @@ use stateright::actor::Id;
 use synod_paxos::learner::Learner;
 use synod_paxos::limits::PAGE;
 use synod_paxos::spans::{Spans, places};
-use synod_paxos::{Instance, Invariants, Message, Snapshot, Timer, holds, leader};
+use synod_paxos::{Instance, Invariants, Message, Snapshot, Stance, Timer, holds, leader};
 
 use crate::env::buggify::Site;
 use crate::env::rate_limit::RateLimit;
@@ -78,6 +78,11 @@ impl Snapshots {
     /// Returns the progress of the snapshot that is being fetched or restored, if any.
     pub fn progress(&self) -> Option<TaskProgress> {
         self.snapshotter.progress()
+    }
+
+    /// Returns a number that changes while a snapshot is copied for this leader, fetched or restored.
+    pub fn transferred(&self) -> Option<u64> {
+        self.snapshotter.transferred()
     }
 
     pub fn invariants(&self, view: View<'_>) -> Invariants {
@@ -284,7 +289,10 @@ impl Snapshots {
                 continue;
             }
             let offer = if snapshot.machine.is_own_snapshot() {
-                self.snapshotter.offer_copy(asked.start)
+                let has_primary = view.leader().is_some_and(|leader| {
+                    matches!(leader.stance(), Stance::Follower(Some(it)) if Party::Leader(*it) != Party::of(to))
+                });
+                self.snapshotter.offer_copy(asked.start, has_primary)
             } else {
                 self.snapshotter.offer(snapshot.until)
             };

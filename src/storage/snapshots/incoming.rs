@@ -146,6 +146,7 @@ impl Snapshotter {
                 };
                 self.incoming = Some(Incoming::Fetch(fetch));
             }
+            (Transfer::Copying(bytes), _) => self.awaited = Some(bytes),
             // Otherwise this leader would offer the same damaged file until its next snapshot is due.
             (Transfer::Failed(_), _) => {
                 self.compaction.is_wanted = self.compaction.writing.is_none()
@@ -159,6 +160,11 @@ impl Snapshotter {
             _ => {}
         }
         Ok(())
+    }
+
+    /// A number that changes while a snapshot is on its way to this leader.
+    pub fn transferred(&self) -> Option<u64> {
+        self.progress().map(|progress| progress.done).or(self.awaited)
     }
 
     /// The fetch or the restore that is under way.

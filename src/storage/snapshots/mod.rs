@@ -90,6 +90,10 @@ pub struct Snapshotter {
     demand: Demand,
     /// The end of the copy of such a machine. It is complete unless `compaction` is writing.
     copy: Option<Instance>,
+    /// The last position from which a leader has wanted a copy, and when it has first asked.
+    declined: Option<(Instance, Instant)>,
+    /// How many bytes another leader has written of the copy for this one, when it has last told.
+    awaited: Option<u64>,
     /// The log that must outlast the next snapshot.
     history: Option<Arc<History>>,
     /// The thread that is writing a snapshot, and the first instance after this snapshot. The thread may still be

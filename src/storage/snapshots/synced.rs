@@ -10,7 +10,7 @@
 //! checkpoints, so no command is lost that the machine has had only in memory.
 
 use std::io;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use synod_paxos::Instance;
 use synod_paxos::spans::Spans;
@@ -20,6 +20,9 @@ use super::snapshot_dir::{FETCHED_FOR, Form, SnapshotDir, Stored};
 use super::transfer::Transfer;
 use super::{Snapshotter, increment};
 use crate::storage::disk_machine::OnDisk;
+
+/// A follower makes a copy only for a leader that has got no further for this time. The primary may have the tail.
+const FOLLOWER_WAITS: Duration = Duration::from_secs(1);
 
 /// The decrees that a leader keeps on disk for others.
 #[derive(Debug)]
@@ -96,16 +99,17 @@ impl SnapshotDir {
 
 impl Snapshotter {
     /// Returns the offer of a copy for a leader that lacks the decrees from this instance on. If there is none yet, asks
-    /// for the current state.
-    pub fn offer_copy(&mut self, from: Instance) -> Option<Transfer> {
+    /// for the current state. `has_primary` tells that this leader follows a third one.
+    pub fn offer_copy(&mut self, from: Instance, has_primary: bool) -> Option<Transfer> {
         let dir = self.dir.as_ref()?;
+        let now = dir.environment().now();
         let is_writing = self.compaction.writing.is_some();
         match self.copy {
             Some(until) if from < until => {
                 dir.request(Form::Copy, until);
-                self.demand.note(until, dir.environment().now());
-                if is_writing {
-                    return None;
+                self.demand.note(until, now);
+                if let Some(writing) = &self.compaction.writing {
+                    return Some(Transfer::Copying(writing.progress.bytes()));
                 }
                 if let Ok(bytes) = dir.length(Form::Copy, until) {
                     return Some(Transfer::Offer { until, bytes });
@@ -115,7 +119,11 @@ impl Snapshotter {
             Some(until) if is_writing || !dir.is_idle(Form::Copy, until) => return None,
             _ => {}
         }
-        self.compaction.is_wanted = true;
+        let (_, since) = match self.declined {
+            Some((lowest, since)) if from <= lowest => (lowest, since),
+            _ => *self.declined.insert((from, now)),
+        };
+        self.compaction.is_wanted |= !has_primary || since + FOLLOWER_WAITS <= now;
         None
     }
 

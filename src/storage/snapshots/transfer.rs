@@ -53,6 +53,8 @@ pub enum Transfer {
     Position { until: Instance, probe: u8, at: u64 },
     /// The sender cannot read this file.
     Gone(Instance),
+    /// The sender has written so many bytes of the file that it is going to offer.
+    Copying(u64),
 }
 
 impl Framed for Transfer {
