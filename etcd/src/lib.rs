@@ -1,7 +1,7 @@
 //! The parts of the program `synod-etcd`. They are public for its tests, and are no interface for other programs.
 //!
 //! A request comes in through [`http`], as a message of [`api`]. The [`front`] proposes writes to synod's log, which
-//! applies them to the [`store`] of each member. It answers reads and watches from views of its own member's store.
+//! applies them to the [`store`] on each member's disk. It answers reads and watches from views of its own member's store.
 //! At the start, [`settings`] turns flags and variables into [`options`], [`peers`] founds or joins a cluster, and
 //! [`endpoint`] starts the threads.
 //! [`database`] converts between the store and etcd's snapshots, and [`metrics`] has the page for Prometheus.

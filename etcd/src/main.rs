@@ -20,7 +20,7 @@ use synod_etcd::peers::folder::{Folder, MemberName};
 use synod_etcd::peers::options::PeerOptions;
 use synod_etcd::peers::places::Places;
 use synod_etcd::settings::{DEFAULT_DATA_DIR, Mode, Settings, go, peer_options_of_tool};
-use synod_etcd::store::Store;
+use synod_etcd::store::Machine;
 use synod_etcd::tls::peers::PeerCertificates;
 use synod_etcd::url::{ListenUrl, Url};
 use synod_etcd::{Error, database, import, manual, peers};
@@ -131,9 +131,8 @@ fn parse<T: Args + FromArgMatches>(
 }
 
 fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
-    let application = Application::new(NAME, AnyStateMachine::new(Store::default()))
-        .tolerant_timing()
-        .foreign_backups(read_snapshot);
+    let application =
+        |machine| Application::new(NAME, machine).tolerant_timing().foreign_backups(read_snapshot);
     let prepared = match arguments.get(1).and_then(|command| command.to_str()) {
         Some("import") => return run_import(arguments.split_off(2)),
         Some("manpages") => return write_manual(arguments.split_off(2)),
@@ -143,10 +142,12 @@ fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
                 .help_template("{all-args}\n\n")
                 .disable_help_flag(true)
                 .print_help();
-            return Ok(application.main_with([NAME, "node", "--help"]));
+            return Ok(application(Machine::on_disk()).main_with([NAME, "node", "--help"]));
         }
         Some("node") => prepare_node(arguments.split_off(2)),
-        Some(command) if COMMANDS.contains(&command) => return run_tool(application, arguments),
+        Some(command) if COMMANDS.contains(&command) => {
+            return run_tool(application(Machine::on_disk()), arguments);
+        }
         _ => prepare_without_command(arguments.into_iter().skip(1).collect()),
     };
     let Prepared { settings, endpoint, peers, for_node, data_dir: _locked } =
@@ -154,6 +155,7 @@ fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
             let code = if why.is::<InUse>() { EXIT_NOT_NOW } else { EXIT_USAGE };
             Failure::new(code, why)
         })?;
+    let application = application(Machine::of_member(stop_for_store));
     let application = match peers {
         Some(peers) => with_peers(application, &peers),
         None => application,
@@ -166,12 +168,22 @@ fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
         .main_with([NAME.into(), "node".into()].into_iter().chain(for_node)))
 }
 
+/// Ends a member whose store has failed, on whichever thread has noticed. All that it has answered is in its journal.
+fn stop_for_store(why: &str) {
+    // The thread that writes the log would not get to it.
+    complain(&format!(
+        "{why}. If the disk is full, make room and start the member again. If the file is damaged, remove the folder \
+         `machine` above it: the member then fetches the store from another. See \"A damaged store\" in docs/etcd.md"
+    ));
+    std::process::exit(EXIT_NOT_NOW.into());
+}
+
 fn read_snapshot(path: &Path) -> Result<Option<AnyStateMachine>, Error> {
-    let store = database::load_file(path)?;
-    if store.is_some() && database::may_be_stale(path) {
+    let machine = database::load_file(path, complain)?;
+    if machine.is_some() && database::may_be_stale(path) {
         complain(database::STALE);
     }
-    Ok(store.map(AnyStateMachine::new))
+    Ok(machine)
 }
 
 fn with_peers(application: Application, peers: &Arc<Peers>) -> Application {
@@ -330,7 +342,7 @@ fn prepare_without_command(arguments: Vec<OsString>) -> Result<Prepared, Error> 
         let (path, restored) = settings.check_peer(&options.name)?;
         data_dir = DataDir::open(&path)?;
         let member =
-            peers::start::prepare(&options, &data_dir, restored.as_ref(), is_forced, &complain)?;
+            peers::start::prepare(&options, &data_dir, restored.as_ref(), is_forced, complain)?;
         settings.add_warnings(member.warnings);
         let shared = Arc::new(member.peers);
         endpoint.set_peers(Arc::clone(&shared), member.listeners);

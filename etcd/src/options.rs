@@ -67,7 +67,7 @@ pub struct Options {
 /// The options that the front needs while it serves.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Limits {
-    /// The memory for keys, history and leases, above which the alarm NOSPACE is raised. 0 means 2 GiB, and -1 no quota
+    /// The size of keys, history and leases, above which the alarm NOSPACE is raised. 0 means 2 GiB, and -1 no quota
     #[arg(
         long,
         value_name = "BYTES",
@@ -151,13 +151,9 @@ impl Limits {
         self.max_response_bytes.unwrap_or(u32::try_from(whole_store).unwrap_or(u32::MAX)) as usize
     }
 
-    pub fn has_default_quota(&self) -> bool {
-        self.quota_backend_bytes == 0
-    }
-
     /// Returns the quota in bytes. A negative option gives a number that no store reaches.
     pub fn quota(&self) -> u64 {
-        if self.has_default_quota() { 2 << 30 } else { self.quota_backend_bytes as u64 }
+        if self.quota_backend_bytes == 0 { 2 << 30 } else { self.quota_backend_bytes as u64 }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Keeps clients and peers from filling the log with one warning.
+//! Keeps clients and peers from filling the log with one warning, and long work with its progress.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -17,5 +17,27 @@ impl Throttle {
             *last = Some(Instant::now());
             tracing::warn!("{warning}");
         }
+    }
+}
+
+/// Tells long work when to say how far it is.
+#[derive(Debug)]
+pub struct Progress {
+    last: Instant,
+}
+
+impl Default for Progress {
+    fn default() -> Self {
+        Progress { last: Instant::now() }
+    }
+}
+
+impl Progress {
+    pub fn is_due(&mut self) -> bool {
+        let is_due = self.last.elapsed() > INTERVAL / 2;
+        if is_due {
+            self.last = Instant::now();
+        }
+        is_due
     }
 }

@@ -4,7 +4,9 @@
 mod common;
 
 use std::collections::BTreeMap;
+use std::io::{Read, Write};
 use std::ops::Range;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -12,13 +14,13 @@ use common::users::permission;
 use common::{all_from, draw::Draw, put};
 use prost::Message as _;
 use synod::lab::{Exchange, Simulation, Told, Workload};
-use synod::{Answer, AnyStateMachine, Context, RestoreError, StateMachine};
+use synod::{Answer, AnyStateMachine, Context, DiskError, DiskMachine, DiskSync, Instance};
 use synod_etcd::api::*;
 use synod_etcd::store::budget::Budget;
 use synod_etcd::store::history_index::HistoryIndex;
 use synod_etcd::store::plans::{ADDED, STARTED, WITHDRAWN};
 use synod_etcd::store::watcher::{Step, Watcher};
-use synod_etcd::store::{AuthChange, Caller, Command, Plan, Reply, Store, User};
+use synod_etcd::store::{AuthChange, Caller, Command, Machine, PROBE, Plan, Reply, Store, User};
 
 /// Begins a query for the events from a revision on. No command begins so.
 const WATCH: u8 = 0;
@@ -34,33 +36,63 @@ const MILLISECOND: u64 = 1_000_000;
 const OLD_RULES: &str = "version 0";
 
 /// The store, with watchers as queries, since the simulator has no front.
-#[derive(Clone, Default)]
-struct Watched(Store);
+struct Watched(Machine);
 
-impl StateMachine for Watched {
-    fn apply(&mut self, _: &[u8]) -> Vec<u8> {
-        unreachable!("leaders tell the time")
+impl DiskMachine for Watched {
+    const NAME: &str = Machine::NAME;
+    const VERSION: u32 = Machine::VERSION;
+    const READS_TIME: bool = true;
+    const SYNC: Option<DiskSync<Store>> = Machine::SYNC;
+
+    type View = Store;
+
+    fn applied(&self) -> Result<Instance, DiskError> {
+        self.0.applied()
     }
 
-    fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>) {
-        if !self.query(command, reply) {
-            self.0.apply_at(context, command, reply);
-            if self.0.meta.lease_clock.is_none() {
-                Reply { error: OLD_RULES.into(), ..default() }.encode(reply).unwrap();
-            }
+    fn upgrade(&mut self, version: u32) {
+        self.0.upgrade(version);
+    }
+
+    fn apply(&mut self, context: Context, command: &[u8]) -> Result<Vec<u8>, DiskError> {
+        if let Some(events) = self.query(command)? {
+            // The machine must have each command that is in the log.
+            return self.0.apply(context, PROBE).map(|_| events);
         }
+        let mut reply = self.0.apply(context, command)?;
+        if self.view()?.meta.lease_clock.is_none() {
+            Reply { error: OLD_RULES.into(), ..default() }.encode(&mut reply)?;
+        }
+        Ok(reply)
     }
 
-    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool {
-        let [WATCH, start @ ..] = command else { return false };
-        let mut watcher = Watcher::new(&all_from(i64::decode(start).unwrap()), &self.0.keys);
+    fn query(&self, command: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
+        let [WATCH, start @ ..] = command else { return Ok(None) };
+        let keys = self.view()?.keys;
+        let mut watcher = Watcher::new(&all_from(i64::decode(start)?), &keys);
         let mut response = WatchResponse::default();
-        match watcher.step(&self.0.keys, &HistoryIndex::default(), &mut Budget::of(30_000)) {
+        match watcher.step(&keys, &HistoryIndex::default(), &mut Budget::of(30_000)) {
             Step::Events { events, .. } => response.events = events,
-            Step::Compacted => response.compact_revision = self.0.keys.compacted,
+            Step::Compacted => response.compact_revision = keys.compacted,
             Step::NeedsBytes(_) | Step::NeedsKeys => {}
         }
-        response.encode(reply).is_ok()
+        Ok(Some(response.encode_to_vec()))
+    }
+
+    fn view(&self) -> Result<Store, DiskError> {
+        self.0.view()
+    }
+
+    fn save(view: &Store, to: &mut dyn Write) -> Result<(), DiskError> {
+        Machine::save(view, to)
+    }
+
+    fn restore(folder: &Path, from: &mut dyn Read) -> Result<(), DiskError> {
+        Machine::restore(folder, from)
+    }
+
+    fn digest(view: &Store) -> Result<Option<u64>, DiskError> {
+        Machine::digest(view)
     }
 
     fn due(&self, time: Duration) -> Option<Vec<u8>> {
@@ -69,42 +101,6 @@ impl StateMachine for Watched {
 
     fn elected(&self, member: &str) -> Option<Vec<u8>> {
         self.0.elected(member)
-    }
-
-    fn name() -> Option<&'static str> {
-        Store::name()
-    }
-
-    fn version() -> u32 {
-        Store::version()
-    }
-
-    fn upgrade(&mut self, version: u32) {
-        self.0.upgrade(version);
-    }
-
-    fn reads_time() -> bool {
-        true
-    }
-
-    fn largest_command(&self) -> usize {
-        self.0.largest_command()
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        self.0.snapshot()
-    }
-
-    fn restore(snapshot: &[u8]) -> std::result::Result<Self, RestoreError> {
-        Store::restore(snapshot).map(Watched)
-    }
-
-    fn pieces(&self) -> impl Iterator<Item = Vec<u8>> {
-        self.0.pieces()
-    }
-
-    fn assemble(pieces: impl Iterator<Item = Vec<u8>>) -> std::result::Result<Self, RestoreError> {
-        Store::assemble(pieces).map(Watched)
     }
 }
 
@@ -230,7 +226,7 @@ fn find_start_after_removal(exchanges: &[Exchange]) -> Option<String> {
 
 impl Workload for Client {
     fn machine(&self) -> AnyStateMachine {
-        AnyStateMachine::new(Watched::default())
+        AnyStateMachine::on_disk(|folder| Machine::new(Store::open(folder)?).map(Watched))
     }
 
     fn command(&mut self, client: u64, number: u64, random: &mut dyn FnMut(u64) -> u64) -> Vec<u8> {
@@ -288,7 +284,8 @@ impl Workload for Client {
             (BTreeMap::new(), BTreeMap::new(), Vec::new());
         for exchange in exchanges {
             let Told::Done(synod::Done { answer, .. }) = &exchange.told else { continue };
-            if *answer == Answer::Panicked {
+            if decoded(exchange).and_then(|it| it.1).is_some_and(|it| it.result() == Err(NO_EFFECT))
+            {
                 return Some("the store has panicked".into());
             }
             let Answer::Reply(bytes) = answer else { continue };

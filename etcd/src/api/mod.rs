@@ -11,7 +11,7 @@ pub mod status;
 
 pub use self::auth::*;
 pub use self::definitions::*;
-pub use self::shared::SharedKv;
+pub use self::shared::{SharedKv, Unread};
 pub use self::status::*;
 
 /// Is short for `Default::default()`, with which most literals of messages end.

@@ -1,5 +1,6 @@
-//! Lets a response share the versions of keys with the store, so that a long list takes only 16 bytes for each key.
+//! The version of a key in a response. Its value may stay on disk until it is encoded, so a long list is never in memory.
 
+use std::fmt::Debug;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -11,37 +12,46 @@ use super::json::Json;
 use super::pieces::{Field, Split};
 use super::{KeyValue, Result};
 
-/// It is encoded as a [`KeyValue`], and dereferences to one.
-#[derive(Clone, Debug, Default, PartialEq)]
+/// A value that is not read yet.
+pub trait Unread: Debug + Send + Sync {
+    fn length(&self) -> usize;
+    fn read(&self) -> Bytes;
+}
+
+/// It is encoded as a [`KeyValue`], and dereferences to one, which lacks an unread value. Clones share it.
+#[derive(Clone, Debug, Default)]
 pub struct SharedKv {
     version: Arc<KeyValue>,
-    /// Leaves the value out of the encoding.
-    omits_value: bool,
+    unread: Option<Arc<dyn Unread>>,
 }
 
 impl SharedKv {
-    pub fn new(version: &Arc<KeyValue>) -> Self {
-        SharedKv { version: Arc::clone(version), omits_value: false }
-    }
-
-    /// Shares a version for a client that has asked for keys only.
-    pub fn without_value(version: &Arc<KeyValue>) -> Self {
-        SharedKv { version: Arc::clone(version), omits_value: true }
-    }
-
-    /// Returns the length of the value that a client gets.
-    pub fn value_len(&self) -> usize {
-        if self.omits_value { 0 } else { self.version.value.len() }
+    pub fn with_unread(version: KeyValue, value: impl Unread + 'static) -> Self {
+        SharedKv { version: Arc::new(version), unread: Some(Arc::new(value)) }
     }
 
     /// Returns the version as a client gets it.
     pub fn to_kv(&self) -> KeyValue {
-        let value = if self.omits_value { Bytes::new() } else { self.version.value.clone() };
-        KeyValue { key: self.version.key.clone(), value, ..*self.version }
+        let value = self.unread.as_ref().map_or_else(|| self.value.clone(), |value| value.read());
+        KeyValue { key: self.key.clone(), value, ..*self.version }
     }
 
     fn with_kv<T>(&self, use_kv: impl FnOnce(&KeyValue) -> T) -> T {
-        if self.omits_value { use_kv(&self.to_kv()) } else { use_kv(&self.version) }
+        if self.unread.is_some() { use_kv(&self.to_kv()) } else { use_kv(&self.version) }
+    }
+}
+
+impl KeyValue {
+    /// Returns the length that this version, which has no value, would have in protobuf with one of this length.
+    pub fn encoded_len_with(&self, value_length: usize) -> usize {
+        let head = if value_length > 0 { 1 + prost::length_delimiter_len(value_length) } else { 0 };
+        prost::Message::encoded_len(self) + head + value_length
+    }
+}
+
+impl PartialEq for SharedKv {
+    fn eq(&self, other: &Self) -> bool {
+        self.with_kv(|own| other.with_kv(|other| own == other))
     }
 }
 
@@ -53,15 +63,9 @@ impl Deref for SharedKv {
     }
 }
 
-impl From<Arc<KeyValue>> for SharedKv {
-    fn from(version: Arc<KeyValue>) -> Self {
-        SharedKv { version, omits_value: false }
-    }
-}
-
 impl From<KeyValue> for SharedKv {
     fn from(version: KeyValue) -> Self {
-        SharedKv::from(Arc::new(version))
+        SharedKv { version: Arc::new(version), unread: None }
     }
 }
 
@@ -81,7 +85,10 @@ impl prost::Message for SharedKv {
     }
 
     fn encoded_len(&self) -> usize {
-        self.with_kv(KeyValue::encoded_len)
+        match &self.unread {
+            Some(value) => self.version.encoded_len_with(value.length()),
+            None => self.version.encoded_len(),
+        }
     }
 
     fn clear(&mut self) {

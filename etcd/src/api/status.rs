@@ -95,6 +95,7 @@ errors! {
     CUT_SHORT = INVALID "synod-etcd: the body ends within a request";
     RESPONSE_LOST = UNKNOWN "synod-etcd: the request was applied, but its response is too large or no longer known";
     PANICKED = INTERNAL "synod-etcd: the call has hit a bug: the member's log has the details";
+    NO_EFFECT = INTERNAL "synod-etcd: the request has hit a bug, and has no effect";
     IMPORTING = UNAVAILABLE "synod-etcd: an import has not finished: wait for it, or run it again";
     NOT_NEW = PRECONDITION "synod-etcd: the store has been written to: import into a new cluster";
     BACKUP_NOT_READ = DEADLINE "synod-etcd: the client has read less than 1 MiB of the snapshot in two minutes";

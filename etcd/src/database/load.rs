@@ -1,21 +1,21 @@
 //! Reads a snapshot of etcd into a new store.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
-use bytes::Bytes;
 use prost::Message as _;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+use synod::AnyStateMachine;
 
 use self::LoadError::Damaged;
 use super::bolt::{Reader, starts_like_database};
 use super::*;
+use crate::Error;
 use crate::api::{KeyValue, Status, default};
 use crate::store::auth::Auth;
-use crate::store::keys::Keys;
-use crate::store::{MAX_REVISION, Role, Store, User};
+use crate::store::{MAX_REVISION, Machine, Role, Store, User};
+use crate::throttle::Progress;
 
 /// Each size of a page is a multiple of this. So the length of a file tells whether it has a checksum.
 const SECTOR: u64 = 512;
@@ -57,14 +57,32 @@ impl From<prost::DecodeError> for LoadError {
     }
 }
 
+/// Tells the operator how far a long import is.
+pub type Tell = fn(&str);
+
 /// Returns `None` if the file is no database of etcd, or cannot be opened.
-pub fn load_file(path: &Path) -> Result<Option<Store>, LoadError> {
+pub fn load_file(path: &Path, tell: Tell) -> Result<Option<AnyStateMachine>, Error> {
     let Ok(mut file) = File::open(path) else { return Ok(None) };
     let mut start = [0; 64];
     if file.read_exact(&mut start).is_err() || !starts_like_database(&start) {
         return Ok(None);
     }
-    load(file).map(Some)
+    machine_with(move |store| load(&file, store, tell)).map(Some)
+}
+
+/// Returns a state machine in a temporary folder, with what `fill` loads.
+pub(super) fn machine_with(
+    fill: impl Fn(&mut Store) -> Result<(), LoadError> + Send + Sync + 'static,
+) -> Result<AnyStateMachine, Error> {
+    let machine = AnyStateMachine::on_disk(move |folder| {
+        let mut store = Store::open(folder)?;
+        store
+            .attempt(&fill)
+            .map_err(|why| format!("{why}. TMPDIR names the folder for this copy"))??;
+        Machine::new(store)
+    });
+    machine.view_as::<Store>()?;
+    Ok(machine)
 }
 
 /// Returns true if this snapshot, or the database that was restored from it, was taken without a quorum.
@@ -82,24 +100,31 @@ pub fn may_be_stale(path: &Path) -> bool {
     read().is_ok() && is_marked
 }
 
-pub fn load(mut file: impl Read + Seek) -> Result<Store, LoadError> {
+/// Fills an empty store from a snapshot.
+pub fn load(mut file: impl Read + Seek, store: &mut Store, tell: Tell) -> Result<(), LoadError> {
     let length = verify_checksum(&mut file)?;
-    load_database(file, length)
+    load_database(file, length, store, tell)
 }
 
-pub(super) fn load_database(file: impl Read + Seek, length: u64) -> Result<Store, LoadError> {
+pub(super) fn load_database(
+    file: impl Read + Seek,
+    length: u64,
+    store: &mut Store,
+    tell: Tell,
+) -> Result<(), LoadError> {
     let mut reader = Reader::open(file, length)?;
-    let mut store = Store::default();
-    store.keys = load_keys(&mut reader)?;
+    load_keys(&mut reader, store, tell)?;
     store.auth = load_auth(&mut reader)?;
     reader.read_bucket(LEASES, |_, value| {
         let LeaseEntry { id, ttl } = LeaseEntry::decode(value)?;
         store.leases.set(id, ttl, 0);
+        store.make_room_for_loading();
         Ok(())
     })?;
     // This gives each lease its whole time from the first command on.
     store.meta.is_new_term = true;
-    Ok(store)
+    store.finish_loading();
+    Ok(())
 }
 
 /// Returns the length of the database, without the checksum.
@@ -132,8 +157,12 @@ fn decode_position(bytes: &[u8]) -> Result<Position, LoadError> {
     position.ok_or(Damaged("a revision is not valid"))
 }
 
-fn load_keys(reader: &mut Reader<impl Read + Seek>) -> Result<Keys, LoadError> {
-    let mut keys = Keys::default();
+fn load_keys(
+    reader: &mut Reader<impl Read + Seek>,
+    store: &mut Store,
+    tell: Tell,
+) -> Result<(), LoadError> {
+    let keys = &mut store.keys;
     let has_meta = reader.read_bucket(META, |key, value| {
         if key == SCHEDULED_COMPACTION || key == FINISHED_COMPACTION {
             keys.compacted = keys.compacted.max(decode_position(value)?.revision);
@@ -142,34 +171,32 @@ fn load_keys(reader: &mut Reader<impl Read + Seek>) -> Result<Keys, LoadError> {
     })?;
     keys.kept = keys.compacted;
     keys.revision = keys.revision.max(keys.compacted);
-    // The state before the compacted revision. If etcd has not finished that compaction, a key may have several versions.
-    let mut oldest_state: BTreeMap<Bytes, KeyValue> = BTreeMap::new();
+    let mut progress = Progress::default();
+    let mut count = 0_u64;
     let has_keys = reader.read_bucket(KEYS, |key, value| {
         let position = decode_position(key)?;
-        keys.revision = keys.revision.max(position.revision);
+        store.keys.revision = store.keys.revision.max(position.revision);
         // `etcdutl snapshot restore --bump-revision` leaves an entry without a value.
         if value.is_empty() {
             return Ok(());
         }
         let version = decode_version(position, value)?;
-        if position.revision >= keys.compacted {
-            load_all(&mut keys, &mut oldest_state);
-            keys.change(version);
-        } else if position.is_deletion {
-            oldest_state.remove(&version.key);
+        if position.revision >= store.keys.compacted {
+            store.keys.change(version);
         } else {
-            oldest_state.insert(version.key.clone(), version);
+            // If etcd has not finished its compaction, a key may have several such versions. The last one counts.
+            store.keys.load(version);
+        }
+        count += 1;
+        if store.make_room_for_loading() && progress.is_due() {
+            tell(&format!(
+                "has read {count} versions of keys, with {} MB",
+                store.size() / 1_000_000
+            ));
         }
         Ok(())
     })?;
-    load_all(&mut keys, &mut oldest_state);
-    if has_meta && has_keys { Ok(keys) } else { Err(Damaged("it lacks etcd's buckets")) }
-}
-
-fn load_all(keys: &mut Keys, versions: &mut BTreeMap<Bytes, KeyValue>) {
-    for version in std::mem::take(versions).into_values() {
-        keys.load(version);
-    }
+    if has_meta && has_keys { Ok(()) } else { Err(Damaged("it lacks etcd's buckets")) }
 }
 
 fn decode_version(position: Position, value: &[u8]) -> Result<KeyValue, LoadError> {

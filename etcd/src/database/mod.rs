@@ -16,7 +16,7 @@ mod load;
 pub mod restored;
 mod save;
 
-pub use self::load::{LoadError, load, load_file, may_be_stale};
+pub use self::load::{LoadError, Tell, load, load_file, may_be_stale};
 pub use self::save::{Origin, save};
 use crate::api::messages;
 

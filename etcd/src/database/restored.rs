@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use prost::Message as _;
 use serde_json::Value;
+use synod::AnyStateMachine;
 
-use super::load::load_database;
+use super::load::{Tell, load_database, machine_with};
 use crate::api::messages;
 use crate::peers::options::InitialCluster;
-use crate::store::Store;
 
 /// The records of such a log end far earlier. The rest of its file is zeros.
 const MAX_LOG: u64 = 1 << 20;
@@ -109,13 +109,14 @@ impl Restored {
         })
     }
 
-    pub fn load(&self) -> Result<Store, String> {
-        let load = || {
-            let file = File::open(&self.database)?;
+    pub fn load(&self, tell: Tell) -> Result<AnyStateMachine, String> {
+        let path = self.database.clone();
+        let machine = machine_with(move |store| {
+            let file = File::open(&path)?;
             let length = file.metadata()?.len();
-            load_database(file, length)
-        };
-        load().map_err(|why| format!("{}: {why}", self.database.display()))
+            load_database(file, length, store, tell)
+        });
+        machine.map_err(|why| format!("{}: {why}", self.database.display()))
     }
 }
 

@@ -1,15 +1,14 @@
 //! Writes the store as a snapshot of etcd.
 
-use std::sync::Arc;
+use std::io;
 
 use prost::Message as _;
 use ring::digest::{Context, SHA256};
 
-use super::bolt::{Bucket, Value, Writer};
+use super::bolt::{self, Bucket, Entry, Value};
 use super::*;
-use crate::api::{KeyValue, SnapshotResponse, default};
+use crate::api::{SnapshotResponse, default};
 use crate::store::keys::Keys;
-use crate::store::span::Span;
 use crate::store::{Store, User};
 
 /// A message ends with the node that takes it to this size. With the largest value, it still fits into the 4 MiB that
@@ -26,55 +25,61 @@ pub struct Origin {
     pub may_be_stale: bool,
 }
 
-/// Returns the messages of the call `Snapshot`. As at etcd, the last one has only the checksum.
-///
-/// This function examines all versions, but copies none. The messages do not refer to the store.
-pub fn save(store: &Store, origin: Origin) -> impl Iterator<Item = SnapshotResponse> + use<> {
-    let mut writer = Writer::new(buckets(store, origin));
-    let mut hash = Some(Context::new(&SHA256));
-    std::iter::from_fn(move || {
-        let mut blob = writer.next_bytes(MESSAGE_BYTES);
-        if blob.is_empty() {
-            blob.extend(hash.take()?.finish().as_ref());
-        } else {
-            hash.as_mut()?.update(&blob);
+/// Passes the messages of the call `Snapshot` to `send`. As at etcd, the last one has only the checksum.
+pub fn save(
+    store: &Store,
+    origin: Origin,
+    mut send: impl FnMut(SnapshotResponse) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut hash = Context::new(&SHA256);
+    let mut blob = Vec::new();
+    let emit = |node: Vec<u8>, remaining_bytes| {
+        hash.update(&node);
+        blob.extend_from_slice(&node);
+        if blob.len() < MESSAGE_BYTES && remaining_bytes > 0 {
+            return Ok(());
         }
-        let remaining_bytes = writer.remaining_bytes();
-        Some(SnapshotResponse { remaining_bytes, blob: blob.into(), ..default() })
-    })
+        send(SnapshotResponse {
+            remaining_bytes,
+            blob: std::mem::take(&mut blob).into(),
+            ..default()
+        })
+    };
+    bolt::write(|| buckets(store, origin), emit)?;
+    send(SnapshotResponse { blob: hash.finish().as_ref().to_vec().into(), ..default() })
 }
 
-fn entry(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> (Vec<u8>, Value) {
-    (key.into(), Value::Bytes(value.into()))
+fn entry<'a>(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Entry<'a> {
+    (key.into(), value.into().into())
 }
 
-fn buckets(store: &Store, origin: Origin) -> Vec<Bucket> {
-    let leases = store.leases.iter().map(|(id, lease)| {
+fn buckets(store: &Store, origin: Origin) -> Vec<Bucket<'_>> {
+    let leases = store.leases.iter_unsigned().map(|(id, lease)| {
         entry(id.to_be_bytes(), LeaseEntry { id, ttl: lease.ttl }.encode_to_vec())
     });
     let users = store.auth.users().map(|user| {
         entry(&*user.name, User { password_revision: 0, ..user.clone() }.encode_to_vec())
     });
     let roles = store.auth.roles().map(|role| entry(&*role.name, role.encode_to_vec()));
-    let auth = vec![
+    let auth = [
         entry(AUTH_ENABLED, [u8::from(store.auth.is_enabled)]),
         entry(AUTH_REVISION, store.auth.revision().to_be_bytes()),
     ];
     let mut buckets = vec![
-        Bucket { name: KEYS, entries: history(&store.keys) },
-        Bucket { name: LEASES, entries: leases.collect() },
-        Bucket { name: USERS, entries: users.collect() },
-        Bucket { name: ROLES, entries: roles.collect() },
-        Bucket { name: AUTH, entries: auth },
-        Bucket { name: META, entries: meta(store, origin) },
+        Bucket { name: KEYS, entries: Box::new(history(&store.keys)) },
+        Bucket { name: LEASES, entries: Box::new(leases) },
+        Bucket { name: USERS, entries: Box::new(users) },
+        Bucket { name: ROLES, entries: Box::new(roles) },
+        Bucket { name: AUTH, entries: Box::new(auth.into_iter()) },
+        Bucket { name: META, entries: Box::new(meta(store, origin).into_iter()) },
     ];
     for name in ["alarm", "cluster", "members", "members_removed"] {
-        buckets.push(Bucket { name, entries: Vec::new() });
+        buckets.push(Bucket { name, entries: Box::new(std::iter::empty()) });
     }
     buckets
 }
 
-fn meta(store: &Store, origin: Origin) -> Vec<(Vec<u8>, Value)> {
+fn meta<'a>(store: &Store, origin: Origin) -> Vec<Entry<'a>> {
     // etcd takes a database without a term and members for one of version 3.4.
     let mut entries = vec![
         entry("consistent_index", origin.index.to_be_bytes()),
@@ -89,28 +94,18 @@ fn meta(store: &Store, origin: Origin) -> Vec<(Vec<u8>, Value)> {
         entries.push(entry(SCHEDULED_COMPACTION, compacted.clone()));
         entries.push(entry(FINISHED_COMPACTION, compacted));
     }
+    entries.sort_by(|(left, _), (right, _)| left.cmp(right));
     entries
 }
 
-/// Returns the versions that a client can still read or watch, in the order of their revisions.
-fn history(keys: &Keys) -> Vec<(Vec<u8>, Value)> {
-    // A watch may begin at the compacted revision, so the changes of that revision come from the history.
-    let mut versions: Vec<Arc<KeyValue>> = keys
-        .range(Span::ALL, keys.point_after(keys.compacted))
-        .filter(|version| version.mod_revision < keys.compacted)
-        .cloned()
-        .collect();
-    versions.sort_by_key(|version| version.mod_revision);
-    let changes = keys.changes(keys.point_after(keys.compacted - 1));
-    versions.extend(changes.map(|(_, change)| change.to_version()));
-
-    let mut entries = Vec::with_capacity(versions.len());
+fn history(keys: &Keys) -> impl Iterator<Item = Entry<'_>> {
     let mut position = Position::default();
-    for version in versions {
-        let revision = version.mod_revision;
+    keys.uncompacted().map(move |change| {
+        let revision = change.revision();
         let index = if revision == position.revision { position.index + 1 } else { 0 };
-        position = Position { revision, index, is_deletion: version.is_deletion() };
-        entries.push((position.encode(), Value::Version(version)));
-    }
-    entries
+        position = Position { revision, index, is_deletion: change.is_deletion() };
+        let length = change.encoded_len();
+        let encode = Box::new(move || keys.version_of(change).encode_to_vec());
+        (position.encode(), Value { length, encode })
+    })
 }

@@ -1,18 +1,22 @@
 //! The call `Snapshot`, which sends the store as [etcd's database](crate::database).
 
-use synod::{AnyStateMachine, Instance, OwnDisk};
-use tokio::sync::SemaphorePermit;
+use std::sync::Arc;
+use std::{io, thread};
+
+use synod::{Instance, OwnDisk};
+use tokio::sync::mpsc;
 
 use super::login::now;
 use super::{Front, View};
 use crate::api::*;
 use crate::database::{self, Origin};
-use crate::store::{Caller, Store};
+use crate::store::{Caller, Machine, Store};
 
-/// The most backups that a member sends at a time. Each keeps its unsent versions in memory, even after a compaction.
+/// The most backups that a member sends at a time. Each has a thread, and keeps the space of its state from being reused.
 pub(super) const MAX_BACKUPS: usize = 2;
 
-type Messages = Box<dyn Iterator<Item = SnapshotResponse> + Send>;
+/// `None` tells that the backup is whole.
+type Message = Result<Option<SnapshotResponse>>;
 
 /// Where the state of a backup comes from.
 enum Source {
@@ -37,71 +41,67 @@ impl Source {
         Ok(Source::Disk(Box::new(front.own_disk.clone())))
     }
 
-    fn save(self, member_id: u64, caller: &Caller) -> Result<Messages> {
+    fn save(self, member_id: u64, caller: &Caller, to: &mpsc::Sender<Message>) -> Result<()> {
         let may_be_stale = !matches!(self, Source::Current(_));
-        let save = |store: &Store, end: Instance, now: u64| -> Result<Messages> {
+        let save = |store: &Store, end: Instance, now: u64| {
             store.rights(caller, now)?.check_root()?;
             require(store.meta.import == 0, IMPORTING)?;
             if may_be_stale {
                 tracing::warn!("sends a snapshot without a quorum, so it may lack the last writes");
             }
-            Ok(Box::new(database::save(store, Origin { member_id, index: end.0, may_be_stale })))
+            let send = |message| to.blocking_send(Ok(Some(message))).map_err(io::Error::other);
+            let origin = Origin { member_id, index: end.0, may_be_stale };
+            database::save(store, origin, send).map_err(|_| STOPPED)
         };
         match self {
             Source::Current(view) | Source::Local(view) => save(&view, view.end(), now(&view)),
             Source::Disk(disk) => {
-                let rescued =
-                    disk.rescue(&AnyStateMachine::new(Store::default())).map_err(|why| {
-                        Status::new(
-                            UNAVAILABLE,
-                            format!("synod-etcd: there is no quorum, and {why}"),
-                        )
-                    })?;
+                let refuse = |why: &dyn std::fmt::Display| {
+                    Status::new(UNAVAILABLE, format!("synod-etcd: there is no quorum, and {why}"))
+                };
+                let rescued = disk.rescue(&Machine::on_disk()).map_err(|why| refuse(&why))?;
+                let store = rescued.machine().view_as::<Store>().map_err(|why| refuse(&why))?;
                 // The disk does not tell the cluster's time, so each token counts as expired.
-                save(rescued.machine().downcast_ref().ok_or(PANICKED)?, rescued.end(), u64::MAX)
+                save(&store, rescued.end(), u64::MAX)
             }
         }
     }
 }
 
 /// A backup that is being sent.
-pub struct Backup<'a> {
-    front: &'a Front,
-    /// `None` while a worker has them.
-    messages: Option<Messages>,
-    _permit: SemaphorePermit<'a>,
+pub struct Backup {
+    messages: mpsc::Receiver<Message>,
+    /// The first message, which shows that the caller may have the backup.
+    first: Option<SnapshotResponse>,
 }
 
-impl<'a> Backup<'a> {
+impl Backup {
     /// Waits for its turn, and takes the state. Without a quorum, that is the member's own, which may be stale: a backup
     /// is never more needed than then.
-    pub async fn open(front: &'a Front, caller: &Caller) -> Result<Self> {
+    pub async fn open(front: &Front, caller: &Caller) -> Result<Self> {
         // The state that is taken decides. This only keeps strangers from waiting for a turn.
         if *front.is_ready.borrow() {
             front.check_root(caller).await?;
         }
-        let permit = front.backups.acquire().await.map_err(|_| STOPPED)?;
-        let worker = front.workers.long.enter().await?;
+        let permit = Arc::clone(&front.backups).acquire_owned().await.map_err(|_| STOPPED)?;
         let source = Source::choose(front).await?;
         let member_id = front.member_id;
         let caller = caller.clone();
-        let messages = worker.run(move || source.save(member_id, &caller)).await??;
-        Ok(Backup { front, messages: Some(messages), _permit: permit })
+        let (sender, messages) = mpsc::channel(1);
+        let save = move || {
+            let _permit = permit;
+            let _ = sender.blocking_send(source.save(member_id, &caller, &sender).map(|()| None));
+        };
+        thread::Builder::new().name("etcd-backup".into()).spawn(save).map_err(|_| STOPPED)?;
+        let mut backup = Backup { messages, first: None };
+        backup.first = backup.next().await?;
+        Ok(backup)
     }
 
-    pub async fn next(&mut self) -> Result<Option<SnapshotResponse>> {
-        let worker = self.front.workers.encoders.enter().await?;
-        let mut messages = self.messages.take().ok_or(STOPPED)?;
-        let (message, messages) = worker.run(move || (messages.next(), messages)).await?;
-        self.messages = Some(messages);
-        Ok(message)
-    }
-}
-
-impl Drop for Backup<'_> {
-    fn drop(&mut self) {
-        // Freeing millions of entries would hold up the serving thread.
-        let messages = self.messages.take();
-        tokio::task::spawn_blocking(move || drop(messages));
+    pub async fn next(&mut self) -> Message {
+        match self.first.take() {
+            Some(first) => Ok(Some(first)),
+            None => self.messages.recv().await.ok_or(PANICKED)?,
+        }
     }
 }

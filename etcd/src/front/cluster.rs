@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use prost::Message as _;
-use synod::{Change, ClusterConfig, StateMachine};
+use synod::{Change, ClusterConfig};
 use tokio::time::sleep;
 
 use super::{Front, REQUEST_TIMEOUT};
@@ -81,7 +81,7 @@ impl Front {
         Ok(StatusResponse {
             header: self.header_of(&view),
             version: self.limits.advertise_version.to_string(),
-            db_size: view.size() as i64,
+            db_size: view.file_size().max(view.size()) as i64,
             db_size_in_use: view.size() as i64,
             leader,
             raft_index: view.end().0,
@@ -140,13 +140,16 @@ impl Front {
         if name == self.name {
             return Ok(default());
         }
+        self.hand_over(name).await?;
+        Ok(Acknowledgement { header })
+    }
+
+    /// Makes the member with this name the primary.
+    pub(super) async fn hand_over(&self, name: String) -> Result<()> {
         let config = self.config.clone();
-        let hand_over =
-            move || match Change::hand_over(&name).apply(&config, REQUEST_TIMEOUT, |_| {}) {
-                Ok(_) => Ok(Acknowledgement { header }),
-                Err(why) => Err(Status::new(UNAVAILABLE, why)),
-            };
-        self.workers.changes.enter().await?.run(hand_over).await?
+        let hand_over = move || Change::hand_over(&name).apply(&config, REQUEST_TIMEOUT, |_| {});
+        let result = self.workers.changes.enter().await?.run(hand_over).await?;
+        result.map(drop).map_err(|why| Status::new(UNAVAILABLE, why))
     }
 }
 
@@ -156,11 +159,11 @@ fn checksum(keys: &Keys, revision: i64) -> u32 {
     let start = keys.point_after(keys.compacted);
     let end = if revision > 0 { keys.point_after(revision) } else { keys.end };
     let mut hasher = crc32fast::Hasher::new_with_initial(1);
-    for version in keys.range(Span::ALL, start) {
-        hasher.update(&version.encode_length_delimited_to_vec());
+    for found in keys.range(Span::ALL, start) {
+        hasher.update(&keys.version(found.entry).encode_length_delimited_to_vec());
     }
     for (_, change) in keys.changes(start).take_while(|(point, _)| *point < end) {
-        hasher.update(&change.to_version().encode_length_delimited_to_vec());
+        hasher.update(&keys.version_of(change).encode_length_delimited_to_vec());
     }
     hasher.finalize()
 }

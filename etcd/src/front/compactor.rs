@@ -4,7 +4,6 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use synod::StateMachine;
 use tokio::time::sleep;
 
 use super::Front;
@@ -27,7 +26,7 @@ pub enum Retention {
 pub struct Schedule {
     retention: Retention,
     /// The size at which the store refuses writes.
-    size_limit: u64,
+    quota: u64,
     /// The revision to which the store should be compacted by now.
     target: i64,
     /// For a retention by time: the revisions that are not old enough yet, each with the time at which it was the newest.
@@ -38,16 +37,9 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    pub fn new(retention: Retention, size_limit: u64, now: Instant) -> Self {
+    pub fn new(retention: Retention, quota: u64, now: Instant) -> Self {
         let samples = VecDeque::new();
-        Schedule {
-            retention,
-            size_limit,
-            target: 0,
-            samples,
-            target_moved_at: now,
-            smallest_size: 0,
-        }
+        Schedule { retention, quota, target: 0, samples, target_moved_at: now, smallest_size: 0 }
     }
 
     /// Returns the time between two calls of [`target`](Self::target).
@@ -74,8 +66,8 @@ impl Schedule {
                 self.smallest_size = self.smallest_size.min(size);
                 // Compact early once half of the free room is used. Half of the limit would not do: live keys alone may
                 // take more than that, and each check would compact.
-                let is_memory_short = size >= self.smallest_size.midpoint(self.size_limit);
-                if is_memory_short || now - self.target_moved_at >= REVISIONS_PERIOD {
+                let is_room_short = size >= self.smallest_size.midpoint(self.quota);
+                if is_room_short || now - self.target_moved_at >= REVISIONS_PERIOD {
                     self.target = revision - count;
                     self.target_moved_at = now;
                     self.smallest_size = size;
@@ -89,13 +81,13 @@ impl Schedule {
 impl Front {
     pub(super) async fn compact_automatically(&self, retention: Option<Retention>) {
         let Some(retention) = retention else { return };
-        let mut schedule = Schedule::new(retention, self.size_limit.bytes(), Instant::now());
+        let mut schedule = Schedule::new(retention, self.limits.quota(), Instant::now());
         loop {
             sleep(schedule.interval()).await;
             let Ok(view) = self.local().await else { continue };
             let revision = schedule.target(view.keys.revision, view.size(), Instant::now());
             let is_due = revision > view.keys.compacted.max(0);
-            // A view that is held during the compaction would keep its memory.
+            // A view that is held during the compaction would keep its space.
             drop(view);
             if is_due && self.is_primary() {
                 // If it fails, it is still due at the next check.

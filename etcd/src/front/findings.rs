@@ -3,11 +3,10 @@
 
 use std::time::Duration;
 
-use synod::{HealthState, Reporter, StateMachine};
+use synod::{HealthState, Reporter};
 use tokio::time::interval;
 
 use super::Front;
-use super::size_limit::SizeLimit;
 use crate::metrics::StoreFigures;
 use crate::store::Store;
 
@@ -26,13 +25,13 @@ impl Front {
                     revision: store.keys.revision,
                     compacted: store.keys.compacted,
                 });
-                report(&store, self.size_limit, &self.reporter);
+                report(&store, self.limits.quota(), &self.reporter);
             }
         }
     }
 }
 
-fn report(store: &Store, limit: SizeLimit, reporter: &Reporter) {
+fn report(store: &Store, quota: u64, reporter: &Reporter) {
     let update = |name, applies: bool, state, message: &dyn std::fmt::Display| {
         if applies {
             reporter.raise(name, state, message);
@@ -40,23 +39,20 @@ fn report(store: &Store, limit: SizeLimit, reporter: &Reporter) {
             reporter.clear(name);
         }
     };
-    let remedy = limit.remedy();
     let has_alarm = !store.meta.alarms.is_empty();
     update(
         "nospace",
         has_alarm,
         HealthState::Down,
-        &format_args!(
-            "the alarm NOSPACE refuses puts and new leases. Delete keys and compact, or {remedy}. Then run \
-             `etcdctl alarm disarm`. See \"A full store\" in docs/etcd.md"
-        ),
+        &"the alarm NOSPACE refuses puts and new leases. Delete keys and compact, or raise --quota-backend-bytes. Then run \
+          `etcdctl alarm disarm`. See \"A full store\" in docs/etcd.md",
     );
     update(
         "quota",
-        !has_alarm && store.size() > limit.bytes() / 5 * 4,
+        !has_alarm && store.size() > quota / 5 * 4,
         HealthState::Degraded,
         &format_args!(
-            "the store has more than 80 % of its {limit}. Compact, delete keys, or {remedy}"
+            "the store has more than 80 % of its quota of {quota} bytes. Compact, delete keys, or raise --quota-backend-bytes"
         ),
     );
     update(

@@ -11,8 +11,6 @@ use crate::store::keys::Point;
 
 /// The memory for all watchers, in bytes.
 const WATCHER_MEMORY: usize = 64 << 20;
-/// A view that is more changes than this behind the next one is freed on another thread.
-const MAX_FREED_HERE: u64 = 16_384;
 
 pub struct Hub {
     state: Mutex<State>,
@@ -60,12 +58,11 @@ impl Hub {
         }
         state.watchers.dispatch(&new.keys);
         self.history.forget_before(new.keys.first);
-        let progress = |view: &View| view.keys.end + view.keys.swept;
-        let new_progress = progress(&new);
+        let is_after_commit = state.view.as_ref().is_some_and(|old| !old.shares_commit(&new));
         match state.view.replace(new) {
             None => self.has_view.notify_one(),
-            // The old view may be the last owner of a whole store, if the member has restored a snapshot.
-            Some(old) if new_progress > progress(&old) + MAX_FREED_HERE => {
+            // The old view may be the last owner of many changes, or of a whole file.
+            Some(old) if is_after_commit => {
                 tokio::task::spawn_blocking(move || drop(old));
             }
             Some(_) => {}

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use synod::StateMachine;
 use tokio::time::timeout;
 
 use super::login::now;
@@ -146,7 +145,6 @@ impl Front {
         let job = move |store: &Store, budget: &mut Budget| {
             // The budget counts only the keys of ranges, but each deleted key may be listed too.
             budget.spend_keys(trace.deleted.iter().sum::<u64>() as usize)?;
-            store.spend_on_hidden_keys(&txn, budget)?;
             store.answer(&txn, &trace, budget)
         };
         self.workers.build(view.clone(), same_view, reservation, max_bytes, job).await
@@ -209,15 +207,8 @@ impl Front {
         Ok(Acknowledgement { header })
     }
 
-    /// Waits until the memory of all that is compacted is free. A store in memory has no file to defragment.
-    pub async fn defragment(&self) -> Result<Acknowledgement> {
-        let compacted = self.local().await?.keys.compacted;
-        self.wait_for_sweep(compacted).await?;
-        Ok(Acknowledgement::default())
-    }
-
     /// Waits until this member has freed what only earlier revisions than this one need.
-    async fn wait_for_sweep(&self, revision: i64) -> Result<()> {
+    pub(super) async fn wait_for_sweep(&self, revision: i64) -> Result<()> {
         self.until(|store| store.keys.kept.max(0) >= revision && store.keys.is_swept()).await?;
         Ok(())
     }

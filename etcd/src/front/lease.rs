@@ -8,7 +8,7 @@ use super::response_memory::Reservation;
 use crate::api::*;
 use crate::store::auth::{Access, Rights};
 use crate::store::budget::Budget;
-use crate::store::{Caller, Command, MAX_COUNTED_HIDDEN_KEYS, Store};
+use crate::store::{Caller, Command, Store};
 
 /// The most renewals in one command. Their reply must fit into 32 KiB.
 pub const MAX_RENEWALS: usize = 512;
@@ -63,7 +63,6 @@ impl Front {
             let caller = caller.clone();
             let now = now(&view);
             let job = move |store: &Store, budget: &mut Budget| {
-                // The listing comes first, because only it counts the keys that both pass.
                 let keys = list_keys(store, id, budget)?;
                 store.rights(&caller, now)?.check_lease(id, Access::Read)?;
                 Ok(keys)
@@ -91,21 +90,16 @@ impl Front {
 
 fn list_keys(store: &Store, lease: i64, budget: &mut Budget) -> Result<Vec<Bytes>> {
     let mut keys = Vec::new();
-    for key in store.keys.scan_lease(lease, Bytes::new()) {
+    for key in store.keys.of_lease(lease, Bytes::new()) {
         budget.spend_keys(1)?;
-        if let Some(key) = key {
-            budget.spend_bytes(key.len() + size_of::<Bytes>())?;
-            keys.push(key.clone());
-        }
+        budget.spend_bytes(key.len() + size_of::<Bytes>())?;
+        keys.push(key);
     }
     Ok(keys)
 }
 
 /// As at etcd, it fails if any lease has a key that the caller may not read.
 fn list_leases(store: &Store, rights: Rights<'_>, budget: &mut Budget) -> Result<Vec<LeaseId>> {
-    if !rights.is_unrestricted() {
-        budget.spend_keys(store.keys.unsettled().min(MAX_COUNTED_HIDDEN_KEYS))?;
-    }
     let mut leases = Vec::new();
     for id in store.leases.by_deadline() {
         budget.spend_keys(1)?;

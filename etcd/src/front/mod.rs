@@ -10,6 +10,7 @@ mod backup;
 mod cluster;
 mod compactor;
 pub mod deadline;
+mod defragment;
 mod election;
 mod findings;
 mod health;
@@ -23,7 +24,6 @@ mod planner;
 mod proposal;
 pub mod response_memory;
 mod scrape;
-mod size_limit;
 pub mod span_index;
 mod watch;
 pub mod watchers;
@@ -48,7 +48,6 @@ pub use self::lease::MAX_RENEWALS;
 use self::proposal::Proposal;
 pub use self::proposal::propose;
 use self::response_memory::ResponseMemory;
-use self::size_limit::SizeLimit;
 pub use self::watch::WatchStream;
 use self::workers::Workers;
 use crate::api::*;
@@ -76,7 +75,6 @@ pub struct Front {
     pub response_memory: Arc<ResponseMemory>,
     pub workers: Workers,
     pub metrics: Metrics,
-    size_limit: SizeLimit,
     config: ClusterConfig,
     name: String,
     /// `None` unless the member was started with options for peers.
@@ -110,7 +108,7 @@ pub struct Front {
     /// Has a permit for each further login that may wait. Logins are slow, so they could take the places of all calls.
     logins: Semaphore,
     /// Has a permit for each further backup that may be sent.
-    backups: Semaphore,
+    backups: Arc<Semaphore>,
 }
 
 impl Front {
@@ -128,7 +126,6 @@ impl Front {
             response_memory: Arc::new(ResponseMemory::new(limits.unread_responses())),
             workers: Workers::default(),
             metrics,
-            size_limit: SizeLimit::new(&limits, config.store_limit_of(member.name())?),
             config: config.clone(),
             name: member.name().into(),
             peers,
@@ -150,7 +147,7 @@ impl Front {
             candidates: latest::Sender::new(()),
             used_tokens: login::UsedTokens::default(),
             logins: Semaphore::new(limits.max_concurrent_streams.div_ceil(4) as usize),
-            backups: Semaphore::new(backup::MAX_BACKUPS),
+            backups: Arc::new(Semaphore::new(backup::MAX_BACKUPS)),
         })
     }
 
@@ -229,26 +226,12 @@ impl Front {
         let permit = admitted.ok_or_else(|| self.refusal())?;
         let proposal = Proposal::submit(&self.client, &command, deadline::time_for_cluster())?;
         let proposed = proposal.holding(permit).reply().await;
-        let is_full = proposed.as_ref().is_err_and(|why| *why == NO_SPACE);
-        pending.is_answered = proposed.is_ok() || is_full;
+        pending.is_answered = proposed.is_ok();
         drop(pending);
-        if is_full && self.has_no_alarm().await {
-            // The primary has refused the command for its own memory, so the store has not seen it. Clients expect the
-            // alarm with this error all the same.
-            let alarm =
-                AlarmRequest { action: ACTIVATE, member_id: self.member_id, alarm: NOSPACE };
-            let command =
-                Command { alarm: Some(alarm), caller: Some(Caller::member()), ..default() };
-            let _ = propose(&self.client, &command, REQUEST_TIMEOUT).await;
-        }
         let (instance, reply) = proposed?;
         self.last_write.fetch_max(instance.0, Relaxed);
         let reply = reply.result()?;
         Ok((self.header(reply.revision, reply.term), reply))
-    }
-
-    async fn has_no_alarm(&self) -> bool {
-        self.local().await.is_ok_and(|view| view.meta.alarms.is_empty())
     }
 
     /// Returns a view for a serializable read. It may be stale, but has the writes that went through this member. It

@@ -52,12 +52,7 @@ impl Proposal {
             Outcome::Done(synod::Done { instance, answer: Answer::Reply(bytes), .. }) => {
                 Ok((instance, Reply::decode(&*bytes).map_err(|_| RESPONSE_LOST)?))
             }
-            Outcome::Done(synod::Done { answer: Answer::Panicked, .. }) => Err(Status::new(
-                INTERNAL,
-                "synod-etcd: the request has hit a bug, and has no effect",
-            )),
             Outcome::Done(_) => Err(RESPONSE_LOST),
-            _ if pending.store_full().is_some() => Err(NO_SPACE),
             Outcome::Rejected(Rejected::TooLarge) => Err(TOO_LARGE),
             Outcome::Rejected(Rejected::NoRoom) => Err(TOO_MANY_REQUESTS),
             Outcome::Rejected(_) => Err(NO_LEADER),

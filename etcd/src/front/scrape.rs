@@ -19,7 +19,7 @@ impl Front {
             member_id: self.member_id,
             primary: self.primary(),
             is_learner: self.is_learner(),
-            quota: self.size_limit.bytes(),
+            quota: self.limits.quota(),
             version: self.limits.advertise_version,
             is_extensive: self.limits.has_extensive_metrics,
             watches,

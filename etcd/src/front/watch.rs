@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use synod::StateMachine;
 use tokio::sync::Notify;
 
 use super::hub::State;

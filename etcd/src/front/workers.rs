@@ -1,7 +1,7 @@
 //! Builds each response on a thread that suits its cost.
 //!
 //! One thread serves all clients, so it must do nothing long. The cost of a response is the number of keys that it
-//! examines: values are shared with the store, and are not copied. That number is not known beforehand. So a response is
+//! examines: it reads few values, and leaves the others to its encoding. That number is not known beforehand. So a response is
 //! first tried on the serving thread with a small budget, then on a worker for short jobs, and only then on one for long
 //! jobs. A small read never queues behind a list.
 
@@ -17,7 +17,7 @@ use crate::store::budget::Budget;
 
 /// The most threads that the lanes of a member use together, with one to spare for freeing memory, and one for
 /// looking up names.
-pub const MAX_THREADS: usize = 11;
+pub const MAX_THREADS: usize = 12;
 /// The most keys that a short job examines.
 const MAX_SHORT_KEYS: usize = 20_000;
 
@@ -36,8 +36,8 @@ impl Lane {
         Lane(Arc::new(Semaphore::new(threads)))
     }
 
-    /// Waits until a thread is free. Callers take their view of the store only afterwards, because a view keeps old
-    /// versions in memory.
+    /// Waits until a thread is free. Callers take their view of the store only afterwards, because a view keeps the
+    /// space of old versions from being reused.
     pub async fn enter(&self) -> Result<Worker> {
         let permit = Arc::clone(&self.0).acquire_owned().await.map_err(|_| STOPPED)?;
         Ok(Worker { _permit: permit })
@@ -73,6 +73,7 @@ pub struct Workers {
     pub census: Lane,
     /// For bcrypt. It has one thread, because anybody can ask for a login.
     pub passwords: Lane,
+    pub defragmenter: Lane,
 }
 
 impl Default for Workers {
@@ -85,6 +86,7 @@ impl Default for Workers {
             plans: Lane::new(1),
             census: Lane::new(1),
             passwords: Lane::new(1),
+            defragmenter: Lane::new(1),
         }
     }
 }

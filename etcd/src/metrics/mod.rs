@@ -190,7 +190,7 @@ impl Metrics {
         page.gauge("etcd_server_quota_backend_bytes", "The size at which the store is full", quota as f64);
         let Some(StoreFigures { bytes, applied, revision, compacted }) = *lock(&self.store) else { return };
         page.gauge("etcd_mvcc_db_total_size_in_bytes", "The size that the quota counts", bytes as f64);
-        page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same: the store has no free pages", bytes as f64);
+        page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same: free space in the file does not count", bytes as f64);
         page.gauge("etcd_server_proposals_applied_total", "Entries of the log that this member has applied", applied as f64);
         page.gauge("etcd_debugging_mvcc_current_revision", "The revision of the store", revision as f64);
         page.gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction", compacted.max(0) as f64);

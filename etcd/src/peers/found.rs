@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use synod::{AnyStateMachine, ClusterConfig, ClusterId, Member, RescueError, Rescued};
+use synod::{ClusterConfig, ClusterId, Member, RescueError, Rescued};
 
 use super::ask::{self, Failure, Identity};
 use super::folder::{Folder, MemberName, NEW_FOUNDER, OF_CLUSTER, Saved};
@@ -11,7 +11,7 @@ use super::options::InitialCluster;
 use super::start::{Start, address_of};
 use crate::Error;
 use crate::database::{self, restored::Restored};
-use crate::store::Store;
+use crate::store::Machine;
 use crate::url::Url;
 
 impl Start<'_> {
@@ -83,7 +83,7 @@ impl Start<'_> {
             if database::may_be_stale(&restored.database) {
                 (self.tell)(database::STALE);
             }
-            config.begin_with(folder.path(), AnyStateMachine::new(restored.load()?))?;
+            config.begin_with(folder.path(), restored.load(self.tell)?)?;
         }
         for (url, answer) in ask::identify_all(&others, self.certificates.as_ref()) {
             match answer {
@@ -133,7 +133,7 @@ impl Start<'_> {
     /// Founds a cluster of one with the state on the disk of the stopped member in `old`.
     pub(super) fn recover(&self, folder: &Folder, old: &Folder) -> Result<(), Error> {
         let old_config = old.load_config()?;
-        let machine = AnyStateMachine::new(Store::default());
+        let machine = Machine::on_disk();
         let rescued = Rescued::read(&old_config, old.path(), &old.load()?.name, &machine, true);
         let rescued = rescued.map_err(|why| match why {
             RescueError::Member(why) => format!("--force-new-cluster cannot read the disk: {why}"),

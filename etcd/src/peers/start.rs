@@ -29,6 +29,7 @@ use super::places::Places;
 use crate::Error;
 use crate::api::default;
 use crate::data_dir::{DataDir, store_with_peers};
+use crate::database::Tell;
 use crate::database::restored::Restored;
 use crate::front::member_id;
 use crate::listeners::{self, Listener};
@@ -59,7 +60,7 @@ pub(super) struct Start<'a> {
     bind: IpAddr,
     pub certificates: Option<Arc<PeerCertificates>>,
     /// Tells the operator of something that takes long. The member's log does not exist yet.
-    pub tell: &'a dyn Fn(&str),
+    pub tell: Tell,
 }
 
 /// `restored` is what `etcdutl snapshot restore` has left in the folder since the member's last start.
@@ -68,7 +69,7 @@ pub fn prepare(
     data_dir: &DataDir,
     restored: Option<&Restored>,
     is_forced: bool,
-    tell: &dyn Fn(&str),
+    tell: Tell,
 ) -> Result<Prepared, Error> {
     let folder = store_with_peers(data_dir.path());
     let saved = if folder.exists() && restored.is_none() { Some(folder.load()?) } else { None };

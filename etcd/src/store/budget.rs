@@ -1,6 +1,6 @@
 //! Limits the size of a response and the work for it.
 
-use crate::api::{KeyValue, RESPONSE_TOO_LARGE, Result, TOO_MANY_KEYS};
+use crate::api::{RESPONSE_TOO_LARGE, Result, TOO_MANY_KEYS};
 
 /// What a response may still cost.
 #[derive(Clone, Copy, Debug)]
@@ -28,9 +28,9 @@ impl Budget {
         Budget { bytes, keys: Budget::MAX_KEYS }
     }
 
-    /// Returns the bytes that this version counts in a response.
-    pub fn size_of(version: &KeyValue) -> usize {
-        version.key.len() + version.value.len() + Budget::KEY_OVERHEAD
+    /// Returns the bytes that a version counts in a response.
+    pub fn size_of(key: &[u8], value_length: usize) -> usize {
+        key.len() + value_length + Budget::KEY_OVERHEAD
     }
 
     pub fn spend_bytes(&mut self, bytes: usize) -> Result<()> {
@@ -41,6 +41,11 @@ impl Budget {
     pub fn spend_keys(&mut self, count: usize) -> Result<()> {
         self.keys = self.keys.checked_sub(count).ok_or(TOO_MANY_KEYS)?;
         Ok(())
+    }
+
+    /// Counts the work of reading a value that is only compared.
+    pub fn spend_on_reading(&mut self, value_length: usize) -> Result<()> {
+        self.spend_keys(value_length / 4096)
     }
 
     /// Counts work that is done already, for a caller that stops by itself when `keys` is zero.

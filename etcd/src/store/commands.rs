@@ -28,7 +28,7 @@ messages! {
         import: Option<Import> = 12, message optional;
         /// True in the command that each new primary proposes.
         elected: bool = 13, bool;
-        /// Makes the command a tick, which ends leases, frees memory and drives the [`LeaseClock`]. It is the primary's
+        /// Makes the command a tick, which ends leases, sweeps and drives the [`LeaseClock`]. It is the primary's
         /// time, in milliseconds since 1970.
         tick_time: u64 = 14, uint64;
         auth: Option<AuthChange> = 15, message optional;
@@ -189,6 +189,8 @@ messages! {
         kept: i64 = 4, int64;
         first: u64 = 5, uint64;
         all_renewed: u64 = 6, uint64;
+        /// The position in the log after the last command. Snapshots of 0.1 lack it.
+        applied: u64 = 7, uint64;
     }
     /// An item of a snapshot. One field is set, and the records are in the order of the fields.
     Record {

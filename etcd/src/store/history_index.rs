@@ -18,6 +18,8 @@ use super::span::Span;
 
 /// The number of changes in a block. Sorting them takes about a millisecond.
 const BLOCK_LENGTH: u64 = 4096;
+/// The most blocks that are kept. With keys of 50 bytes, they take 30 MB.
+const MAX_BLOCKS: usize = 128;
 /// Up to this many changes are scanned without the index. So watchers that keep up never build it, and the newest block
 /// is not sorted again for each change.
 const MAX_UNINDEXED: u64 = 256;
@@ -67,7 +69,7 @@ impl Candidates {
         self.unindexed.end
     }
 
-    pub fn changes(self, keys: &Keys) -> impl Iterator<Item = (Point, Change<'_>)> {
+    pub fn changes(self, keys: &Keys) -> impl Iterator<Item = (Point, Change)> {
         let Candidates { found, unindexed } = self;
         let found = found.into_iter().filter_map(|point| Some((point, keys.change_at(point)?)));
         let count = (unindexed.end - unindexed.start) as usize;
@@ -122,7 +124,12 @@ impl HistoryIndex {
         // The lock is not held meanwhile: the serving thread must not wait for a worker.
         let block = Arc::new(Block::new(keys, points));
         budget.count_keys(block.entries.len());
-        self.blocks().insert(number, Arc::clone(&block));
+        let mut blocks = self.blocks();
+        // Watchers move towards the newest blocks.
+        if blocks.len() >= MAX_BLOCKS {
+            blocks.pop_first();
+        }
+        blocks.insert(number, Arc::clone(&block));
         block
     }
 
@@ -144,14 +151,14 @@ fn prefix_of(key: &[u8]) -> &[u8] {
 impl Block {
     fn new(keys: &Keys, points: Range<Point>) -> Self {
         let changes = keys.changes(points.start).take((points.end - points.start) as usize);
-        let mut sorted: Vec<(&[u8], u16)> =
-            changes.map(|(_, change)| prefix_of(change.key())).zip(0..).collect();
+        let mut sorted: Vec<(Vec<u8>, u16)> =
+            changes.map(|(_, change)| prefix_of(change.key()).to_vec()).zip(0..).collect();
         sorted.sort_unstable();
         let mut entries = Vec::with_capacity(sorted.len());
         let mut prefixes = Vec::new();
         for (prefix, offset) in sorted {
-            if !prefixes.ends_with(prefix) {
-                prefixes.extend_from_slice(prefix);
+            if !prefixes.ends_with(&prefix) {
+                prefixes.extend_from_slice(&prefix);
             }
             let prefix_start = (prefixes.len() - prefix.len()) as u32;
             entries.push(Entry { offset, prefix_start, prefix_length: prefix.len() as u8 });

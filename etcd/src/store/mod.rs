@@ -1,49 +1,60 @@
 //! The replicated state machine: keys with their history, leases, users, alarms and the addresses of members.
 //!
-//! It does no IO, and its only clock is the time that the log gives each command. A clone is cheap, so readers and
+//! It is on [disk], and its only clock is the time that the log gives each command. A clone is cheap, so readers and
 //! snapshots work on clones, which are called views.
 //!
 //! Whatever happens without a client happens in a **tick**: a command that the primary proposes when something is
-//! [due](StateMachine::due). A tick ends leases and frees memory, a batch at a time.
+//! [due](Store::due). A tick ends leases and sweeps compacted history, a batch at a time.
 //!
-//! | version | after an outage or an election, a lease | the ids of leases | changes of users and roles, and plans for members |
-//! | --- | --- | --- | --- |
-//! | 0 | has its whole time again | look random | are ignored |
-//! | 1 | has the time that it had before | grow | take effect |
+//! | version | what it adds |
+//! | --- | --- |
+//! | 0 | After an outage or an election, a lease has its whole time again. The ids of leases look random. |
+//! | 1 | A lease has the time that it had before, and ids grow. Users, roles and plans for members take effect. |
+//! | 2 | Puts sweep too. A comparison of a large value counts as several. |
 
 pub mod auth;
 pub mod budget;
 mod commands;
+mod commit;
 mod deletion;
+pub mod disk;
 pub mod history_index;
 pub mod keys;
 mod lease_clock;
 pub mod leases;
+mod machine;
 pub mod plans;
 mod response;
 mod snapshot;
 pub mod span;
 mod txn;
+mod versions;
 pub mod watcher;
 
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use prost::Message as _;
-use synod::{Context, Instance, RestoreError, StateMachine};
+use synod::{Context, Instance};
 
 use self::auth::Auth;
 use self::budget::Budget;
 pub use self::commands::*;
+use self::disk::Disk;
+use self::disk::table::Table;
 use self::keys::Keys;
 use self::leases::Leases;
-pub use self::txn::MAX_COUNTED_HIDDEN_KEYS;
+pub use self::machine::Machine;
 use crate::api::*;
 
+/// The newest version of the state machine.
+pub const VERSION: u32 = 2;
 /// The most leases or changes that one tick deals with, so that it takes a few milliseconds.
 const BATCH: usize = 1000;
-/// The number of deleted keys that any command [settles](deletion). Ticks alone would not do: the primary may have
-/// nothing left to settle, and then proposes none.
-const SETTLED_PER_COMMAND: usize = 8;
+/// The number of changes that each put sweeps. It makes one, and may later cause a deletion, so any greater number keeps up
+/// with all writes. Ticks alone would not: each takes a round trip.
+const SWEPT_PER_PUT: usize = 3;
 /// Compacted history is freed only after this many milliseconds, for responses and watchers that are about to need it.
 const SWEEP_DELAY: u64 = 1000;
 /// The low bits of a lease's id, which are those of its position in the log. The others hold the time until the year 2109.
@@ -54,19 +65,32 @@ const OUTAGE: u64 = 1000;
 pub const MAX_REVISION: i64 = i64::MAX / 2;
 /// The most members whose addresses are kept, and the most alarms.
 const MAX_MEMBERS: usize = 256;
-/// The first byte of a [`Command`] that has a quota: protobuf's key for the integer in field 1.
-const QUOTA_KEY: u8 = 1 << 3;
 /// The empty [`Command`], with which a member finds out whether it reaches the primary. It needs no entry in the log.
 pub const PROBE: &[u8] = &[];
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Store {
     pub keys: Keys,
     pub leases: Leases,
     pub auth: Auth,
     pub meta: Meta,
-    /// The active version of the state machine. Snapshots lack it, because the member sets it after each restore.
+    /// The position in the log after the last command.
+    pub applied: Instance,
+    /// The most memory that the changes may take for which no commit has begun, in bytes.
+    pub max_recent_bytes: usize,
+    /// The active version of the state machine. It is not stored, because the member tells it at each start.
     version: u32,
+    /// The stored form of all that is in no other table.
+    small: Table<u8, Bytes>,
+    /// True if `auth` has changed since the last commit has begun.
+    is_auth_recent: bool,
+    /// True if the last commit has only a part of a command.
+    is_partial: bool,
+    /// The number of commits from which this store has gone on.
+    commits: u64,
+    disk: Arc<Disk>,
+    /// The machine of which this is the state, or a view.
+    machine: Weak<machine::Shared>,
 }
 
 pub fn fnv_1a(bytes: &[u8]) -> u64 {
@@ -101,7 +125,6 @@ impl Store {
     fn run(&mut self, command: Command, length: usize, context: Context) -> Result<Reply> {
         let now = (context.time.as_millis() as u64).max(command.tick_time).max(self.meta.time);
         self.advance_time(now, context.instance);
-        self.keys.settle(SETTLED_PER_COMMAND);
         self.authorize(&command, now)?;
         let mut reply = Reply::default();
         if command.elected {
@@ -119,6 +142,7 @@ impl Store {
         } else if self.supports_users()
             && let Some(change) = command.auth
         {
+            self.is_auth_recent = true;
             self.auth.change(change, now)?;
         } else {
             require(self.meta.import == 0, IMPORTING)?;
@@ -213,7 +237,7 @@ impl Store {
         };
         let for_leases =
             self.meta.is_new_term || self.leases.next_deadline() <= self.lease_time(now);
-        let for_keys = self.is_sweep_due(now) || !self.keys.is_swept() || self.keys.unsettled() > 0;
+        let for_keys = self.is_sweep_due(now) || !self.keys.is_swept();
         // A tick would be refused during an import.
         (for_clock || for_leases || for_keys) && self.meta.import == 0
     }
@@ -234,7 +258,6 @@ impl Store {
             self.keys.kept = self.meta.sweeps_to.min(self.keys.compacted);
             self.plan_sweep(now);
         }
-        self.keys.settle(BATCH);
         self.keys.sweep(BATCH);
     }
 
@@ -312,7 +335,7 @@ impl Store {
     }
 
     fn revoke(&mut self, id: i64) {
-        self.keys.delete_keys_of_lease(id, self.keys.revision + 1);
+        self.delete_keys_of_lease(id, self.keys.revision + 1);
         self.leases.remove(id);
     }
 
@@ -333,8 +356,7 @@ impl Store {
         if step.begins {
             let is_new = self.keys.end == 0 && self.leases.is_empty();
             require(is_new || self.meta.import != 0, NOT_NEW)?;
-            self.keys = Keys::default();
-            self.leases = Leases::default();
+            self.discard_import();
             self.meta.import = step.id;
         }
         if step.id == 0 || step.id != self.meta.import {
@@ -346,6 +368,7 @@ impl Store {
         for version in step.keys {
             if !version.is_deletion() {
                 self.keys.load(version);
+                self.make_room();
             }
         }
         if step.ends_at > 0 {
@@ -362,20 +385,14 @@ impl Store {
     }
 }
 
-impl StateMachine for Store {
-    fn name() -> Option<&'static str> {
-        Some("etcd")
-    }
-
-    fn version() -> u32 {
-        1
-    }
-
-    fn upgrade(&mut self, version: u32) {
+/// What its [`Machine`] calls.
+impl Store {
+    pub fn upgrade(&mut self, version: u32) {
         self.version = version;
     }
 
-    fn bump_revision(&mut self, by: u64) -> Option<u64> {
+    /// See [`synod::StateMachine::bump_revision`].
+    pub fn bump_revision(&mut self, by: u64) -> Option<u64> {
         if by > 0 {
             let revision = self.keys.revision.checked_add_unsigned(by)?;
             if revision > MAX_REVISION {
@@ -392,89 +409,36 @@ impl StateMachine for Store {
         Some(self.keys.revision as u64)
     }
 
-    fn apply(&mut self, command: &[u8]) -> Vec<u8> {
-        let context = Context::new(Instance::default(), Duration::from_millis(self.meta.time));
-        let mut reply = Vec::new();
-        self.apply_at(context, command, &mut reply);
-        reply
-    }
-
-    fn apply_at(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
+    /// Applies an encoded [`Command`], and returns the encoded [`Reply`].
+    pub fn apply(&mut self, context: Context, command: Bytes) -> Vec<u8> {
+        self.version = context.version;
+        self.applied = context.instance.next();
+        let length = command.len();
         let result = match Command::decode(command) {
-            Ok(decoded) => self.run(decoded, command.len(), context),
+            Ok(decoded) => self.run(decoded, length, context),
             Err(_) => Err(Status::new(INVALID, "this is no command of synod-etcd")),
         };
+        self.encode_reply(result)
+    }
+
+    fn encode_reply(&self, result: Result<Reply>) -> Vec<u8> {
         let mut reply = match result {
             Ok(reply) => reply,
             Err(why) => Reply { code: why.code, error: why.message.into(), ..default() },
         };
         reply.revision = self.keys.revision;
         reply.term = self.meta.term;
-        reply.encode(out).expect("a vector grows");
+        reply.encode_to_vec()
     }
 
-    fn query(&self, command: &[u8], _reply: &mut Vec<u8>) -> bool {
-        command == PROBE
-    }
-
-    fn reads_time() -> bool {
-        true
-    }
-
-    fn due(&self, time: Duration) -> Option<Vec<u8>> {
+    /// Returns a tick, if one is due.
+    pub fn due(&self, time: Duration) -> Option<Vec<u8>> {
         let now = time.as_millis() as u64;
         self.is_tick_due(now).then(|| Command { tick_time: now, ..default() }.encode_to_vec())
     }
 
-    fn elected(&self, _member: &str) -> Option<Vec<u8>> {
-        Some(Command { elected: true, ..default() }.encode_to_vec())
-    }
-
-    fn largest_command(&self) -> usize {
-        synod::LARGEST_COMMAND
-    }
-
-    fn may_grow(&self, command: &[u8]) -> bool {
-        command.first() == Some(&QUOTA_KEY)
-    }
-
-    /// The log has the data of all users, and a command says itself who has given it.
-    fn admits_clients(&self) -> bool {
-        !self.auth.is_enabled
-    }
-
-    fn size(&self) -> u64 {
+    /// Returns what the store counts in the quota, in bytes.
+    pub fn size(&self) -> u64 {
         self.keys.size + self.leases.size()
-    }
-
-    /// Combines the length and the checksum of a snapshot, which has all that makes up the state.
-    fn digest(&self) -> Option<u64> {
-        let mut checksum = crc32fast::Hasher::new();
-        let mut length = 0_u64;
-        for piece in self.pieces() {
-            checksum.update(&piece);
-            length += piece.len() as u64;
-        }
-        Some(length << 32 | u64::from(checksum.finalize()))
-    }
-
-    fn snapshot_interval(&self) -> u64 {
-        self.size() / 32
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        self.pieces().flatten().collect()
-    }
-
-    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
-        snapshot::read(std::iter::once(snapshot))
-    }
-
-    fn pieces(&self) -> impl Iterator<Item = Vec<u8>> {
-        snapshot::write(self)
-    }
-
-    fn assemble(pieces: impl Iterator<Item = Vec<u8>>) -> Result<Self, RestoreError> {
-        snapshot::read(pieces)
     }
 }

@@ -7,14 +7,31 @@ use std::cmp::Ordering;
 use std::slice;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::budget::Budget;
-use super::keys::{Keys, Point};
+use super::keys::{Entry, Found, Keys, Point};
 use super::span::Span;
 use super::{Store, Trace};
 use crate::api::*;
 
 /// What the response of one operation counts beyond its keys, in bytes.
 const OP_OVERHEAD: usize = 64;
+/// Once a response has read values of this many bytes, it leaves the others on disk, and holds a view for them.
+const MAX_READ_BYTES: usize = 1 << 20;
+
+#[derive(Debug)]
+struct UnreadValue(Arc<Keys>, Entry);
+
+impl Unread for UnreadValue {
+    fn length(&self) -> usize {
+        self.1.value_len()
+    }
+
+    fn read(&self) -> Bytes {
+        self.0.version(self.1).value.clone()
+    }
+}
 
 impl Store {
     /// Builds the response of a transaction that has left this trace.
@@ -32,6 +49,8 @@ impl Store {
             deleted: trace.deleted.iter(),
             point: trace.point,
             budget,
+            read_bytes: 0,
+            view: None,
         };
         let response = replay.txn(txn)?;
         Ok(TxnResponse { header: replay.header(), ..response })
@@ -48,6 +67,9 @@ struct Replay<'a> {
     /// The state that the next operation has seen.
     point: Point,
     budget: &'a mut Budget,
+    read_bytes: usize,
+    /// The clone of `keys` that the unread values share.
+    view: Option<Arc<Keys>>,
 }
 
 impl Replay<'_> {
@@ -89,10 +111,9 @@ impl Replay<'_> {
     fn pass_changes(&mut self, count: u64, wants_previous: bool) -> Result<Vec<SharedKv>> {
         let mut replaced = Vec::new();
         if wants_previous {
-            let keys = self.keys;
-            for (point, change) in keys.changes(self.point).take(count as usize) {
-                if let Some(version) = keys.get_at(change.key(), point) {
-                    replaced.push(self.spend_on(SharedKv::new(version))?);
+            for (_, change) in self.keys.changes(self.point).take(count as usize) {
+                if let Some(previous) = change.previous() {
+                    replaced.push(self.spend_on(change.key().clone(), previous, true)?);
                 }
             }
         }
@@ -100,37 +121,109 @@ impl Replay<'_> {
         Ok(replaced)
     }
 
-    fn spend_on(&mut self, version: SharedKv) -> Result<SharedKv> {
-        self.budget.spend_bytes(version.key.len() + version.value_len() + Budget::KEY_OVERHEAD)?;
-        Ok(version)
+    /// Returns a version for the response, and counts it in the budget.
+    fn spend_on(&mut self, key: Bytes, entry: Entry, wants_value: bool) -> Result<SharedKv> {
+        let value_length = if wants_value { entry.value_len() } else { 0 };
+        self.budget.spend_bytes(Budget::size_of(&key, value_length))?;
+        if value_length == 0 {
+            return Ok(entry.with_key(key).into());
+        }
+        if self.read_bytes < MAX_READ_BYTES {
+            self.read_bytes += value_length;
+            return Ok(self.keys.version(entry));
+        }
+        let view = Arc::clone(self.view.get_or_insert_with(|| Arc::new(self.keys.clone())));
+        Ok(SharedKv::with_unread(entry.with_key(key), UnreadValue(view, entry)))
     }
 
     fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse> {
         let keys = self.keys;
         let point =
             if request.revision > 0 { keys.point_after(request.revision) } else { self.point };
-        let limit = if request.limit > 0 { request.limit as usize } else { usize::MAX };
-        let is_cut_first = is_cut_before_sorting(request);
-        let mut found: Vec<&Arc<KeyValue>> = Vec::new();
+        let mut selection = Selection::new(request);
         // The count is that of all keys in the range, whatever the limit and the filters are.
         let mut count = 0;
-        for version in keys.scan(Span::new(&request.key, &request.range_end), point) {
+        for found in keys.scan(Span::new(&request.key, &request.range_end), point) {
             self.budget.spend_keys(1)?;
-            let Some(version) = version else { continue };
+            let Some(found) = found else { continue };
             count += 1;
-            // One key beyond the limit tells that there are more.
-            let has_enough = request.count_only || (is_cut_first && found.len() > limit);
-            if !has_enough && passes_filters(request, version) {
-                found.push(version);
+            selection.offer(found, keys, self.budget)?;
+            // This only ends a scan early whose response would be too large.
+            if selection.least_bytes() > self.budget.bytes {
+                return Err(RESPONSE_TOO_LARGE);
             }
         }
-        found.sort_by(|a, b| sort_order(request, a, b));
-        let share = if request.keys_only { SharedKv::without_value } else { SharedKv::new };
+        let more = selection.offered > selection.limit;
         let mut kvs = Vec::new();
-        for version in found.iter().take(limit) {
-            kvs.push(self.spend_on(share(version))?);
+        for Candidate { version, entry } in selection.finish() {
+            kvs.push(self.spend_on(version.key, entry, !request.keys_only)?);
         }
-        Ok(RangeResponse { header: self.header(), kvs, more: found.len() > limit, count })
+        Ok(RangeResponse { header: self.header(), kvs, more, count })
+    }
+}
+
+/// A key that may be in the response of a range.
+struct Candidate {
+    /// It has its value only if the range is sorted by values.
+    version: KeyValue,
+    entry: Entry,
+}
+
+/// Selects the keys for the response of a range. It keeps at most twice as many as its limit, and a few.
+struct Selection<'a> {
+    request: &'a RangeRequest,
+    limit: usize,
+    is_cut_first: bool,
+    candidates: Vec<Candidate>,
+    /// The number of keys that have been candidates.
+    offered: usize,
+}
+
+impl<'a> Selection<'a> {
+    fn new(request: &'a RangeRequest) -> Self {
+        let limit = if request.limit > 0 { request.limit as usize } else { usize::MAX };
+        let is_cut_first = is_cut_before_sorting(request);
+        Selection { request, limit, is_cut_first, candidates: Vec::new(), offered: 0 }
+    }
+
+    fn offer(
+        &mut self,
+        Found { key, entry }: Found,
+        keys: &Keys,
+        budget: &mut Budget,
+    ) -> Result<()> {
+        // One key beyond the limit tells that there are more.
+        let has_enough = self.is_cut_first && self.offered > self.limit;
+        if has_enough || self.request.count_only || !passes_filters(self.request, entry) {
+            return Ok(());
+        }
+        let version = match self.request.sort_target {
+            BY_VALUE => {
+                budget.spend_on_reading(entry.value_len())?;
+                keys.version(entry).to_kv()
+            }
+            _ => entry.with_key(key),
+        };
+        self.candidates.push(Candidate { version, entry });
+        self.offered += 1;
+        if self.candidates.len() / 2 > self.limit.max(16) {
+            self.sort_and_cut();
+        }
+        Ok(())
+    }
+
+    fn least_bytes(&self) -> usize {
+        self.offered.min(self.limit).saturating_mul(Budget::KEY_OVERHEAD)
+    }
+
+    fn sort_and_cut(&mut self) {
+        self.candidates.sort_by(|a, b| sort_order(self.request, &a.version, &b.version));
+        self.candidates.truncate(self.limit);
+    }
+
+    fn finish(mut self) -> Vec<Candidate> {
+        self.sort_and_cut();
+        self.candidates
     }
 }
 
@@ -147,7 +240,7 @@ fn is_cut_before_sorting(request: &RangeRequest) -> bool {
     is_by_key || (request.sort_order == UNSORTED && filters == [0; 4])
 }
 
-fn passes_filters(request: &RangeRequest, version: &KeyValue) -> bool {
+fn passes_filters(request: &RangeRequest, version: Entry) -> bool {
     let is_within =
         |revision: i64, min: i64, max: i64| revision >= min && (max == 0 || revision <= max);
     is_within(version.mod_revision, request.min_mod_revision, request.max_mod_revision)

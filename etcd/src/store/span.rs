@@ -32,6 +32,10 @@ impl Span {
         self.end.as_ref().is_none_or(|end| key < &end[..])
     }
 
+    pub fn is_one_key(&self) -> bool {
+        self.end.as_ref().is_some_and(|end| end.strip_suffix(&[0]) == Some(&self.start[..]))
+    }
+
     pub fn is_empty(&self) -> bool {
         !self.ends_after(&self.start)
     }

@@ -6,8 +6,9 @@
 use std::cmp::Ordering;
 
 use super::budget::Budget;
+use super::keys::Found;
 use super::span::Span;
-use super::{Store, Trace};
+use super::{SWEPT_PER_PUT, Store, Trace};
 use crate::api::*;
 
 /// The most keys that the comparisons of a write may examine. The member applies nothing else meanwhile.
@@ -20,29 +21,11 @@ struct Plan<'a> {
     ops: Vec<Op<'a>>,
 }
 
-/// More keys than a short job may examine, and far fewer than a long one.
-pub const MAX_COUNTED_HIDDEN_KEYS: usize = 100_000;
-
 impl Store {
     /// Answers a transaction that writes nothing.
     pub fn read(&self, txn: &TxnRequest, budget: &mut Budget) -> Result<TxnResponse> {
-        self.spend_on_hidden_keys(txn, budget)?;
         let plan = self.plan(txn, budget)?;
         self.answer(txn, &plan.trace, budget)
-    }
-
-    /// Counts the deleted keys that the transaction's scans must pass, because they are not
-    /// [settled](super::deletion). Members differ in these, so no command of the log may call this.
-    pub fn spend_on_hidden_keys(&self, txn: &TxnRequest, budget: &mut Budget) -> Result<()> {
-        if self.keys.unsettled() > 0 {
-            let mut hidden = 0;
-            for span in scanned_spans(txn) {
-                hidden += self.keys.unsettled_in(&span);
-            }
-            // The count only chooses a thread for the job. Keys that no client sees must not make a read fail.
-            budget.spend_keys(hidden.min(MAX_COUNTED_HIDDEN_KEYS))?;
-        }
-        Ok(())
     }
 
     /// Chooses the branches, and checks their operations. A transaction is atomic, so nothing may fail after this.
@@ -102,9 +85,18 @@ impl Store {
     fn holds(&self, compare: &Compare, budget: &mut Budget) -> Result<bool> {
         let span = Span::new(&compare.key, &compare.range_end);
         let mut has_keys = false;
-        for version in self.keys.range(span, self.keys.end) {
+        for Found { key, entry } in self.keys.range(span, self.keys.end) {
             budget.spend_keys(1)?;
-            if !holds_for(compare, version) {
+            let version = match compare.target {
+                VALUE => {
+                    if self.version >= 2 {
+                        budget.spend_on_reading(entry.value_len())?;
+                    }
+                    self.keys.version(entry).to_kv()
+                }
+                _ => entry.with_key(key),
+            };
+            if !holds_for(compare, &version) {
                 return Ok(false);
             }
             has_keys = true;
@@ -114,11 +106,6 @@ impl Store {
     }
 
     pub(super) fn execute(&mut self, txn: &TxnRequest) -> Result<Trace> {
-        if self.keys.unsettled() > 0 {
-            for span in scanned_spans(txn) {
-                self.keys.settle_for_scan(&span);
-            }
-        }
         let mut budget = Budget { bytes: 0, keys: MAX_COMPARED_KEYS };
         let Plan { mut trace, ops } = self.plan(txn, &mut budget)?;
         let revision = trace.revision + 1;
@@ -127,12 +114,7 @@ impl Store {
                 Op::Put(put) => self.put(put, revision),
                 Op::Delete(delete) => {
                     let span = Span::new(&delete.key, &delete.range_end);
-                    self.keys.settle_for_scan(&span);
-                    trace.deleted.push(self.keys.delete_span(span, revision) as u64);
-                }
-                // The range is scanned for the reply, and this very transaction may have hidden keys in it.
-                Op::Range(range) if !trace.deleted.is_empty() => {
-                    self.keys.settle_for_scan(&Span::new(&range.key, &range.range_end));
+                    trace.deleted.push(self.delete_span(span, revision));
                 }
                 Op::Range(_) | Op::Txn(_) => {}
             }
@@ -141,8 +123,10 @@ impl Store {
     }
 
     fn put(&mut self, put: &PutRequest, revision: i64) {
-        let mut version = match self.keys.get(&put.key) {
-            Some(old) => old.clone(),
+        let old = self.keys.get(&put.key);
+        let mut version = match old {
+            Some(old) if put.ignore_value => self.keys.version(old).to_kv(),
+            Some(old) => old.with_key(put.key.clone()),
             None => KeyValue { key: put.key.clone(), create_revision: revision, ..default() },
         };
         version.mod_revision = revision;
@@ -153,7 +137,11 @@ impl Store {
         if !put.ignore_lease {
             version.lease = put.lease;
         }
-        self.keys.change(version);
+        self.keys.replace(old, version);
+        if self.version >= 2 {
+            self.keys.sweep(SWEPT_PER_PUT);
+        }
+        self.make_room();
     }
 }
 
@@ -174,18 +162,4 @@ fn holds_for(compare: &Compare, version: &KeyValue) -> bool {
         NOT_EQUAL => order.is_ne(),
         _ => true,
     }
-}
-
-/// Returns the spans of all comparisons and ranges that the transaction may run.
-fn scanned_spans(txn: &TxnRequest) -> Vec<Span> {
-    let mut spans: Vec<Span> =
-        txn.compare.iter().map(|compare| Span::new(&compare.key, &compare.range_end)).collect();
-    for op in txn.ops() {
-        match op {
-            Op::Range(range) => spans.push(Span::new(&range.key, &range.range_end)),
-            Op::Txn(nested) => spans.extend(scanned_spans(nested)),
-            Op::Put(_) | Op::Delete(_) => {}
-        }
-    }
-    spans
 }

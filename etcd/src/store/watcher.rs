@@ -3,8 +3,6 @@
 //! A watcher is only a position in the history. It buffers no events, so a slow one costs no memory. If a compaction
 //! overtakes it, it is cancelled.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use super::budget::Budget;
@@ -64,8 +62,6 @@ struct LastRevision {
     revision: i64,
     /// The point of its first event.
     first_event: Point,
-    /// The point at which its events' `prev_kv` are looked up, unless they get none.
-    previous_at: Option<Point>,
     events_before: usize,
     bytes_before: usize,
 }
@@ -116,10 +112,10 @@ impl Watcher {
             position = candidates.end();
             for (point, change) in candidates.changes(keys) {
                 budget.count_keys(1);
-                if !self.wants(change) {
+                if !self.wants(&change) {
                     continue;
                 }
-                if self.ends_before(change, &mut batch) {
+                if self.ends_before(&change, &mut batch) {
                     return self.finish(batch, point, keys);
                 }
                 self.add(point, change, &mut batch, keys, budget);
@@ -128,14 +124,13 @@ impl Watcher {
         self.finish(batch, position, keys)
     }
 
-    fn wants(&self, change: Change<'_>) -> bool {
-        let is_skipped =
-            if change.put().is_some() { self.skips_puts } else { self.skips_deletions };
+    fn wants(&self, change: &Change) -> bool {
+        let is_skipped = if change.is_deletion() { self.skips_deletions } else { self.skips_puts };
         change.revision() >= self.start && !is_skipped && self.span.contains(change.key())
     }
 
     /// Decides whether the batch ends before this wanted change, and marks it if it is then a fragment.
-    fn ends_before(&self, change: Change<'_>, batch: &mut Batch) -> bool {
+    fn ends_before(&self, change: &Change, batch: &mut Batch) -> bool {
         let is_overfull = batch.bytes > batch.max_bytes;
         match batch.last {
             Some(last) if last.revision == change.revision() => {
@@ -151,7 +146,7 @@ impl Watcher {
     fn add(
         &self,
         point: Point,
-        change: Change<'_>,
+        change: Change,
         batch: &mut Batch,
         keys: &Keys,
         budget: &mut Budget,
@@ -159,33 +154,30 @@ impl Watcher {
         let revision = change.revision();
         let last = match batch.last {
             Some(last) if last.revision == revision => last,
-            _ => {
-                let has_previous = self.wants_previous && revision > self.compacted.max(keys.kept);
-                LastRevision {
-                    revision,
-                    first_event: point,
-                    previous_at: has_previous.then(|| keys.point_after(revision - 1)),
-                    events_before: batch.events.len(),
-                    bytes_before: batch.bytes,
-                }
-            }
+            _ => LastRevision {
+                revision,
+                first_event: point,
+                events_before: batch.events.len(),
+                bytes_before: batch.bytes,
+            },
         };
         batch.last = Some(last);
-        let put = change.put();
-        let mut previous: Option<&Arc<KeyValue>> = None;
-        if let Some(previous_at) = last.previous_at
-            && put.is_none_or(|version| version.create_revision != revision)
+        let entry = change.entry();
+        let mut previous = None;
+        if self.wants_previous
+            && revision > self.compacted.max(keys.kept)
+            && (change.is_deletion() || entry.create_revision != revision)
         {
             budget.count_keys(PREVIOUS_COST);
-            previous = keys.get_at(change.key(), previous_at);
+            previous = keys.before_revision(&change);
         }
-        batch.bytes += put.map_or(change.key().len() + Budget::KEY_OVERHEAD, Budget::size_of);
-        batch.bytes += previous.map_or(0, |version| Budget::size_of(version));
+        let sizes = previous.iter().chain([&entry]);
+        batch.bytes += sizes.map(|it| Budget::size_of(change.key(), it.value_len())).sum::<usize>();
         if batch.bytes <= batch.max_bytes {
             batch.events.push(Event {
-                kind: if put.is_some() { PUT } else { DELETE },
-                kv: Some(SharedKv::from(change.to_version())),
-                prev_kv: previous.map(SharedKv::new),
+                kind: if change.is_deletion() { DELETE } else { PUT },
+                kv: Some(keys.version_of(change)),
+                prev_kv: previous.map(|previous| keys.version(previous)),
             });
         }
     }
@@ -195,7 +187,7 @@ impl Watcher {
     fn finish(&mut self, batch: Batch, position: Point, keys: &Keys) -> Step {
         let Batch { mut events, bytes, max_bytes, last, is_fragment } = batch;
         if let Some(last) = last {
-            let next_revision = keys.change_at(position).map(Change::revision);
+            let next_revision = keys.change_at(position).map(|change| change.revision());
             let is_complete = is_fragment || next_revision != Some(last.revision);
             if !is_complete || bytes > max_bytes {
                 self.next = last.first_event;

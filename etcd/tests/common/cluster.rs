@@ -431,6 +431,7 @@ calls! {
     update_member "etcdserverpb.Cluster/MemberUpdate" MemberUpdateRequest => MemberListResponse;
     promote_member "etcdserverpb.Cluster/MemberPromote" MemberId => MemberListResponse;
     alarm "etcdserverpb.Maintenance/Alarm" AlarmRequest => AlarmResponse;
+    defragment "etcdserverpb.Maintenance/Defragment" Empty => Acknowledgement;
     hash "etcdserverpb.Maintenance/HashKV" HashKvRequest => HashKvResponse;
     move_leader "etcdserverpb.Maintenance/MoveLeader" MoveLeaderRequest => Acknowledgement;
     lock "v3lockpb.Lock/Lock" CampaignRequest => LockResponse;

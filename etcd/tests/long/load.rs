@@ -20,7 +20,6 @@ async fn start(name: &str) -> Cluster {
     }
     let mut cluster = Cluster::empty(1, &[]);
     cluster.init(&[]);
-    cluster.set("# store = 1000000000", "store = 8000000000");
     cluster.start_all().await;
     cluster
 }

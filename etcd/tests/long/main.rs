@@ -6,6 +6,7 @@ mod common;
 mod comparison;
 mod floods;
 mod kubernetes_load;
+mod large_store;
 mod load;
 mod round_trip;
 mod scaling;

@@ -151,8 +151,6 @@ async fn etcd_and_synod_etcd_take_each_others_snapshots() {
     drop(first);
     let began = Instant::now();
     second.init(&["--from", "store.db"]);
-    // By default, the memory of a small machine would limit the store.
-    second.set("[limits]", "[limits]\nstore = 4000000000");
     second.start_all().await;
     println!("{megabytes} MB: synod-etcd serves {:.1?} after init has begun", began.elapsed());
     assert_same(&expected, &answers(&second, compacted).await);

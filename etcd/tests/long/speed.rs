@@ -85,8 +85,6 @@ async fn read_and_delete_a_million_keys(cluster: &Cluster) -> Figures {
 }
 
 /// Fills the store, and then replaces its values while it is compacted every two seconds.
-///
-/// The three members share the memory of the machine, which needs about 20 GB to allow such a store.
 async fn replace_values(cluster: &Cluster) -> Figures {
     const PUTS: Puts = Puts { clients: 8, connections: 1, keys: 40_000, bytes: 10_000 };
     const LOADERS: usize = 32;

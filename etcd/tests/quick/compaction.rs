@@ -49,11 +49,8 @@ fn a_retention_of_time_keeps_all_of_that_time_even_in_a_full_store() {
 }
 
 /// Writes the revisions 2 to 6, which take 550 KB, and waits for a compaction to `last_kept`.
-async fn assert_compacts(options: &str, store_limit: u64, last_kept: i64) {
-    let mut cluster = Cluster::empty(1, &options.split(' ').collect::<Vec<_>>());
-    cluster.init(&[]);
-    cluster.set("# store = 1000000000", &format!("store = {store_limit}"));
-    cluster.start_all().await;
+async fn assert_compacts(options: &str, last_kept: i64) {
+    let cluster = Cluster::start(1, &options.split(' ').collect::<Vec<_>>()).await;
     let etcd = cluster.client(0).await;
     for _ in 2..=6 {
         etcd.put(put("a", vec![0; 110_000])).await.unwrap();
@@ -64,12 +61,11 @@ async fn assert_compacts(options: &str, store_limit: u64, last_kept: i64) {
 }
 
 #[tokio::test]
-async fn history_is_compacted_by_time_or_when_either_limit_is_near() {
+async fn history_is_compacted_by_time_or_when_the_quota_is_near() {
     let by_revisions = "--auto-compaction-mode revision --auto-compaction-retention 2";
     let with_quota = format!("{by_revisions} --quota-backend-bytes 1000000");
     tokio::join!(
-        assert_compacts("--auto-compaction-retention 1s", 100_000_000, 6),
-        assert_compacts(by_revisions, 1_000_000, 4),
-        assert_compacts(&with_quota, 100_000_000, 4),
+        assert_compacts("--auto-compaction-retention 1s", 6),
+        assert_compacts(&with_quota, 4),
     );
 }

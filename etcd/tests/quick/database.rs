@@ -1,14 +1,14 @@
 //! Snapshots in etcd's format. `tests/long/round_trip.rs` shows them to etcd itself.
 
 use std::fs;
-use std::io::Cursor;
+use std::io::{Cursor, Write};
 
 use fastrand::Rng;
 use ring::digest::{SHA256, digest};
-use synod::StateMachine;
 use synod_etcd::api::*;
 use synod_etcd::database::{self, LoadError, Origin};
 use synod_etcd::store::budget::Budget;
+use synod_etcd::store::keys::{Keys, Point};
 use synod_etcd::store::span::Span;
 use synod_etcd::store::watcher::{Step, Watcher};
 use synod_etcd::store::{Caller, Command, Store, User};
@@ -18,15 +18,22 @@ use crate::common::draw::Draw;
 use crate::common::users::{CHEAP_PASSWORDS, permission};
 use crate::common::*;
 use crate::decoders::rounds;
-use crate::store::Log;
+use crate::store::{Log, restore, snapshot};
 
 fn save(store: &Store) -> Vec<u8> {
-    let messages = database::save(store, Origin { member_id: 1, index: 1, may_be_stale: false });
-    messages.map(|message| message.blob).collect::<Vec<_>>().concat()
+    let mut file = Vec::new();
+    let origin = Origin { member_id: 1, index: 1, may_be_stale: false };
+    database::save(store, origin, |message| file.write_all(&message.blob)).unwrap();
+    file
 }
 
 fn load(file: &[u8]) -> Result<Store, LoadError> {
-    database::load(Cursor::new(file))
+    let mut store = Store::default();
+    database::load(Cursor::new(file), &mut store, |_| {}).map(|()| store)
+}
+
+fn versions_at(keys: &Keys, point: Point) -> Vec<SharedKv> {
+    keys.range(Span::ALL, point).map(|found| keys.version(found.entry)).collect()
 }
 
 /// Returns a store with history, a compaction at some stage of its sweep, leases and users.
@@ -48,7 +55,7 @@ fn answers(store: &Store) -> String {
     let oldest = keys.compacted.max(1);
     let mut all = format!("{} {}\n", keys.revision, keys.compacted);
     for revision in oldest..=keys.revision {
-        let state: Vec<_> = keys.range(Span::ALL, keys.point_after(revision)).collect();
+        let state = versions_at(keys, keys.point_after(revision));
         all += &format!("{revision}: {state:?}\n");
     }
     let mut watcher = Watcher::new(&WatchCreateRequest { prev_kv: true, ..all_from(oldest) }, keys);
@@ -58,7 +65,7 @@ fn answers(store: &Store) -> String {
         all.extend(events.iter().map(|event| format!("{event:?}\n")));
     }
     for (id, lease) in store.leases.iter() {
-        let attached: Vec<_> = keys.scan_lease(id, default()).flatten().collect();
+        let attached: Vec<_> = keys.of_lease(id, default()).collect();
         all += &format!("lease {id} of {} s: {attached:?}\n", lease.ttl);
     }
     let auth = &store.auth;
@@ -75,7 +82,7 @@ fn a_store_answers_alike_after_it_is_saved_and_loaded() {
         let store = random_store(seed, seed as usize * 2);
         let loaded = load(&save(&store)).unwrap();
         assert_eq!(answers(&store), answers(&loaded), "seed {seed}");
-        assert_eq!(answers(&store), answers(&Store::restore(&loaded.snapshot()).unwrap()));
+        assert_eq!(answers(&store), answers(&restore(&snapshot(&loaded)).unwrap()));
         stages[usize::from(store.keys.kept == store.keys.compacted)] += 1;
     }
     assert!(stages.iter().all(|count| *count > 10), "{stages:?}");
@@ -92,7 +99,7 @@ fn a_tree_of_several_levels_is_small_and_whole() {
     assert!(file.len() < 2500 * 2100 / 4 * 5, "{}", file.len());
     let loaded = load(&file).unwrap().keys;
     let original = &log.store.keys;
-    assert!(loaded.range(Span::ALL, loaded.end).eq(original.range(Span::ALL, original.end)));
+    assert!(versions_at(&loaded, loaded.end) == versions_at(original, original.end));
 }
 
 #[test]
@@ -135,7 +142,7 @@ fn no_file_with_a_right_checksum_makes_the_loader_or_the_store_panic() {
         outcomes[usize::from(loaded.is_ok())] += 1;
         if let Ok(mut store) = loaded {
             store.keys.sweep(1000);
-            Store::restore(&store.snapshot()).unwrap();
+            restore(&snapshot(&store)).unwrap();
         }
     }
     assert!(outcomes.iter().all(|count| *count > rounds / 10), "{outcomes:?}");

@@ -8,17 +8,18 @@ use fastrand::Rng;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use prost::Message as _;
-use synod::StateMachine;
+use synod::Instance;
 use synod_etcd::api::framing::{Decoder, Format};
 use synod_etcd::api::*;
 use synod_etcd::http::authority::Lenient;
 use synod_etcd::http::timeout;
 use synod_etcd::store::budget::Budget;
 use synod_etcd::store::watcher::Watcher;
-use synod_etcd::store::{Command, Store};
+use synod_etcd::store::{Command, Store, VERSION};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::common::{draw::Draw, *};
+use crate::store::{context, restore, snapshot};
 
 pub fn rounds() -> u64 {
     std::env::var("SYNOD_FUZZ").map_or(3000, |it| it.parse().unwrap())
@@ -92,11 +93,11 @@ fn fuzz<M: Message + Debug + PartialEq + Clone>(message: M, random: &mut Rng) ->
 fn no_request_makes_a_decoder_or_the_store_panic() {
     let (mut draw, mut store, mut taken) = (Draw::new(1), Store::default(), 0);
     for round in 0..rounds() {
-        store.upgrade((round / 20 % 2) as u32);
+        let context = context(Instance(0), 0, round as u32 / 20 % (VERSION + 1));
         for txn in
             fuzz(draw.txn(2), &mut draw.random).into_iter().filter(|it| check::txn(it, 128).is_ok())
         {
-            store.apply(&Command { txn: Some(txn), ..default() }.encode_to_vec());
+            store.apply(context, Command { txn: Some(txn), ..default() }.encode_to_vec().into());
             taken += 1;
         }
         for request in
@@ -104,13 +105,14 @@ fn no_request_makes_a_decoder_or_the_store_panic() {
         {
             Watcher::new(request, &store.keys).step(&store.keys, &default(), &mut Budget::of(1000));
         }
-        store.apply(&spoil(draw.command().encode_to_vec(), &mut draw.random));
-        store.apply(&spoil(draw.command_of_user().encode_to_vec(), &mut draw.random));
+        store.apply(context, spoil(draw.command().encode_to_vec(), &mut draw.random).into());
+        store
+            .apply(context, spoil(draw.command_of_user().encode_to_vec(), &mut draw.random).into());
         draw.revision = store.keys.revision;
         if round % 20 == 19 {
-            let snapshot = std::mem::take(&mut store).snapshot();
-            assert!(Store::restore(&snapshot[..draw.random.usize(..snapshot.len())]).is_err());
-            let _ = Store::restore(&spoil(snapshot, &mut draw.random));
+            let snapshot = snapshot(&std::mem::take(&mut store));
+            assert!(restore(&snapshot[..draw.random.usize(..snapshot.len())]).is_err());
+            let _ = restore(&spoil(snapshot, &mut draw.random));
         }
     }
     assert!(taken > rounds() / 20, "{taken}");

@@ -117,8 +117,8 @@ async fn a_survivor_that_has_restarted_gives_a_marked_snapshot_with_its_writes()
     fs::write(cluster.path("stale.db"), survivor.snapshot().await.unwrap()).unwrap();
     let said = cluster.must(&["init", "c", "--members", "1", "--from", "stale.db"]);
     assert!(said.contains(database::STALE), "{said}");
-    let store = database::load_file(&cluster.path("stale.db")).unwrap().unwrap();
-    assert_eq!(store.keys.revision, 2);
+    let machine = database::load_file(&cluster.path("stale.db"), |_| {}).unwrap().unwrap();
+    assert_eq!(machine.view_as::<synod_etcd::store::Store>().unwrap().keys.revision, 2);
 
     let log = cluster.log_with(0, "does not take part yet").await;
     assert!(log.contains(FORCE) && !log.contains("`without`"), "{log}");

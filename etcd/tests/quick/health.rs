@@ -2,15 +2,14 @@
 
 use std::fs;
 
-use synod::StateMachine;
 use synod_etcd::api::*;
-use synod_etcd::store::{Command, Store};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::common::cluster::*;
 use crate::common::*;
 use crate::services::http_text;
+use crate::store::Log;
 
 /// A cluster of one with a small quota, and with metrics at the next port.
 async fn start() -> Cluster {
@@ -62,29 +61,6 @@ async fn a_store_that_fills_up_is_not_healthy_until_its_alarm_is_cleared() {
         .await;
 }
 
-/// The member is started with etcd's options, and gets its limit as the manual says.
-#[tokio::test]
-async fn a_memory_limit_below_the_quota_takes_its_place_in_warnings_and_metrics() {
-    let mut cluster = Cluster::of_peers(1, &["--quota-backend-bytes", "2000000"]).await;
-    let is_ignored = "--quota-backend-bytes has no effect";
-    assert!(!cluster.log(0).contains(is_ignored));
-    cluster.kill(0);
-    let file = cluster.data_dir(0).join("synod/cluster.toml");
-    let text = fs::read_to_string(&file).unwrap();
-    fs::write(file, text.replace("[limits]", "[limits]\nstore = 1000000")).unwrap();
-    cluster.start_all().await;
-    cluster.log_with(0, is_ignored).await;
-
-    let (_, page) = http_text(&cluster.url(0), "GET /metrics", "").await;
-    assert!(page.contains("\netcd_server_quota_backend_bytes 1000000\n"), "{page}");
-    let etcd = cluster.client(0).await;
-    etcd.put(put("a", vec![0; 850_000])).await.unwrap();
-    cluster.log_with(0, "80 % of its memory limit of 1000000 bytes").await;
-    eventually("a refusal", async || etcd.put(put("b", [0; 20_000])).await.err()).await;
-    let log = cluster.log_with(0, "the alarm NOSPACE").await;
-    assert!(!log.contains("raise --quota-backend-bytes"), "{log}");
-}
-
 #[tokio::test]
 async fn a_store_whose_import_is_abandoned_is_down() {
     let cluster = start().await;
@@ -95,15 +71,13 @@ async fn a_store_whose_import_is_abandoned_is_down() {
 #[test]
 fn the_digest_tells_stores_apart_and_outlasts_a_snapshot() {
     let with = |value: &str| {
-        let txn = TxnRequest::of(put("key", value));
-        let mut store = Store::default();
-        store.apply(&prost::Message::encode_to_vec(&Command { txn: Some(txn), ..default() }));
-        assert_eq!(store.keys.revision, 2);
-        store
+        let mut log = Log::default();
+        log.write(put("key", value));
+        log
     };
-    let digest = with("a").digest();
-    assert!(digest.is_some() && digest != with("b").digest());
-    assert_eq!(Store::assemble(with("a").pieces()).unwrap().digest(), digest);
+    let digest = with("a").store.digest();
+    assert_ne!(digest, with("b").store.digest());
+    assert_eq!(with("a").clone().store.digest(), digest);
 }
 
 #[tokio::test]

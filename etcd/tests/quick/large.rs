@@ -20,12 +20,30 @@ fn some_bytes(random: &mut Rng) -> Bytes {
     bytes.into()
 }
 
+#[derive(Debug)]
+struct OnDisk(Bytes);
+
+impl Unread for OnDisk {
+    fn length(&self) -> usize {
+        self.0.len()
+    }
+
+    fn read(&self) -> Bytes {
+        self.0.clone()
+    }
+}
+
 fn some_versions(random: &mut Rng) -> Vec<SharedKv> {
     let version = |_| {
         let value = some_bytes(random);
         let version = KeyValue { key: bytes("k"), value, lease: random.i64(-1..2), ..default() };
-        let share = if random.u8(..4) == 0 { SharedKv::without_value } else { SharedKv::new };
-        share(&version.into())
+        match random.bool() {
+            true => version.into(),
+            false => SharedKv::with_unread(
+                KeyValue { value: default(), ..version.clone() },
+                OnDisk(version.value),
+            ),
+        }
     };
     (0..3).map(version).collect()
 }

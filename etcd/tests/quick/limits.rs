@@ -65,7 +65,10 @@ async fn a_full_store_raises_the_alarm_until_it_is_cleared() {
 
     let revision = revision(&etcd.delete(delete_all()).await.unwrap().header);
     etcd.compact(CompactionRequest { revision, physical: true }).await.unwrap();
-    assert_eq!((etcd.status().await.unwrap().db_size, large().await), (0, Err(status::NO_SPACE)));
+    assert_eq!(
+        (etcd.status().await.unwrap().db_size_in_use, large().await),
+        (0, Err(status::NO_SPACE))
+    );
     let [AlarmMember { member_id, alarm }] =
         etcd.alarm(AlarmRequest::default()).await.unwrap().alarms[..]
     else {
@@ -73,19 +76,6 @@ async fn a_full_store_raises_the_alarm_until_it_is_cleared() {
     };
     etcd.alarm(AlarmRequest { action: DEACTIVATE, member_id, alarm }).await.unwrap();
     large().await.unwrap();
-}
-
-#[tokio::test]
-async fn the_limit_of_the_primarys_memory_raises_the_same_alarm() {
-    let mut cluster = Cluster::empty(1, &[]);
-    cluster.init(&[]);
-    cluster.set("# store = 1000000000", "store = 1000000");
-    cluster.start_all().await;
-    let etcd = cluster.client(0).await;
-    let refusal =
-        eventually("a refusal", async || etcd.put(put("a", [0; 20_000])).await.err()).await;
-    assert_eq!((refusal, etcd.alarm(default()).await.unwrap().alarms.len()), (status::NO_SPACE, 1));
-    assert_eq!(etcd.delete(delete_all()).await.unwrap().deleted, 1);
 }
 
 #[tokio::test]

@@ -330,7 +330,7 @@ fn any_name_of_etcd_gives_a_name_for_synod() {
 fn advance(log: &mut Log, name: &str, stage: i32, url: &str) -> Result<Option<i32>> {
     let plan = Plan { name: name.into(), stage, peer_urls: vec![url.into()], ..default() };
     log.run(Command { plan: Some(plan), ..default() })?;
-    Ok(log.restarted(1).store.meta.plan(name).map(|plan| plan.stage))
+    Ok(log.clone().store.meta.plan(name).map(|plan| plan.stage))
 }
 
 #[test]

@@ -155,7 +155,7 @@ async fn a_fetched_snapshot_moves_no_watcher() {
     let primary = cluster.primary().await;
     let behind = (primary + 1) % 3;
     let (etcd, follower) = (cluster.client(primary).await, cluster.client(behind).await);
-    // It fills the log and not the store, so each snapshot is a full one.
+    // It fills the log and not the store, so the primary keeps only a short tail of the log.
     let ballast = TxnRequest {
         compare: vec![Compare { key: bytes("absent"), version: 1, ..default() }],
         ..TxnRequest::of(put("a", [0; 20_000]))
@@ -164,14 +164,18 @@ async fn a_fetched_snapshot_moves_no_watcher() {
     let mut of_present = follower.watch(all_from(first)).await.unwrap();
     let mut of_future = follower.watch(all_from(last)).await.unwrap();
 
-    // The primary's connection keeps up to 9 MiB for the follower. These are 12 MB.
     cluster.signal(behind, Signal::STOP);
     for _ in 0..20 {
         etcd.put(put("a", "")).await.unwrap();
-        for _ in 0..30 {
+        for _ in 0..10 {
             assert!(!etcd.txn(ballast.clone()).await.unwrap().succeeded);
         }
     }
+    // The others lose what they have in memory for the follower.
+    let others = [primary, (primary + 2) % 3];
+    others.into_iter().for_each(|n| cluster.kill(n));
+    others.into_iter().for_each(|n| cluster.run(n, &[]));
+    let etcd = cluster.client(primary).await;
     cluster.signal(behind, Signal::CONT);
     cluster.log_with(behind, "has fetched a").await;
     for _ in 0..2 {

@@ -5,45 +5,68 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use prost::Message as _;
-use synod::{Context, Instance, StateMachine};
+use synod::{Context, DiskMachine, Instance};
+use synod_etcd::Error;
 use synod_etcd::api::*;
 use synod_etcd::store::budget::Budget;
+use synod_etcd::store::disk::Kind;
 use synod_etcd::store::history_index::HistoryIndex;
 use synod_etcd::store::watcher::{Step, Watcher};
-use synod_etcd::store::{Command, Reply, Store};
+use synod_etcd::store::{Command, Machine, Reply, Store, VERSION};
 
 use crate::common::{draw::Draw, *};
 
-#[derive(Clone, Default)]
+pub fn snapshot(store: &Store) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    Machine::save(store, &mut bytes).unwrap();
+    bytes
+}
+
+pub fn restore(mut snapshot: &[u8]) -> Result<Store, Error> {
+    let mut store = Store::default();
+    store.restore(&mut snapshot).map(|()| store)
+}
+
+pub fn context(instance: Instance, milliseconds: u64, version: u32) -> Context {
+    let mut context = Context::new(instance, Duration::from_millis(milliseconds));
+    context.version = version;
+    context
+}
+
+#[derive(Default)]
 pub struct Log {
     pub store: Store,
     /// In milliseconds.
     now: u64,
     instance: Instance,
+    version: u32,
+}
+
+/// The clone is at a member that has started from a snapshot. So all its state is on disk.
+impl Clone for Log {
+    fn clone(&self) -> Self {
+        let mut store = restore(&snapshot(&self.store)).unwrap();
+        store.upgrade(self.version);
+        Log { store, ..*self }
+    }
 }
 
 impl Log {
     pub fn of_version(version: u32) -> Self {
         let mut log = Log { now: 1_000_000, ..Log::default() };
-        log.store.upgrade(version);
+        log.upgrade(version);
         log.pass(10);
         log
     }
 
-    /// Returns the same log at a member that has started from a snapshot.
-    pub fn restarted(&self, version: u32) -> Self {
-        let mut store = Store::assemble(self.store.pieces()).unwrap();
-        store.upgrade(version);
-        Log { store, ..*self }
+    fn upgrade(&mut self, version: u32) {
+        self.version = version;
+        self.store.upgrade(version);
     }
 
     fn apply(&mut self, command: &[u8], time: u64) -> Result<Reply> {
-        let mut reply = Vec::new();
-        self.store.apply_at(
-            Context::new(self.instance, Duration::from_millis(time)),
-            command,
-            &mut reply,
-        );
+        let context = context(self.instance, time, self.version);
+        let reply = self.store.apply(context, command.to_vec().into());
         assert!(reply.len() <= 32 << 10);
         Reply::decode(&reply[..]).unwrap().result()
     }
@@ -87,7 +110,7 @@ impl Log {
     }
 
     fn elect(&mut self) {
-        self.apply(&self.store.elected("n2").unwrap(), 0).unwrap();
+        self.apply(&Command { elected: true, ..default() }.encode_to_vec(), 0).unwrap();
     }
 
     /// Lets a primary work until the lease has ended, and returns how long that takes.
@@ -129,22 +152,25 @@ fn step(watcher: &mut Watcher, store: &Store, max_bytes: usize) -> Step {
 
 #[test]
 fn the_past_the_events_and_snapshots_agree_with_what_was_there() {
-    for seed in 0..12 {
-        let version = seed as u32 % 2;
+    for seed in 0..6 {
+        let version = seed as u32 % (VERSION + 1);
         let (mut log, mut draw) = (Log::of_version(version), Draw::new(seed));
         let (mut watcher, mut watched) =
             (Watcher::new(&all_from(0), &log.store.keys), BTreeMap::new());
         let mut states = BTreeMap::new();
         for _ in 0..300 {
             let command = draw.command();
-            let mut twin = log.restarted(version);
+            let mut twin = log.clone();
             assert_eq!(log.run(command.clone()), twin.run(command), "seed {seed}");
             assert_eq!(
-                (log.store.snapshot(), log.store.size()),
-                (twin.store.snapshot(), twin.store.size())
+                (snapshot(&log.store), log.store.size()),
+                (snapshot(&twin.store), twin.store.size())
             );
             states.insert(log.store.keys.revision, log.read(get_all()).unwrap());
             log.pass(draw.random.u64(..300));
+            if draw.random.u8(..10) == 0 {
+                log.store.commit(Kind::Durable);
+            }
             draw.revision = log.store.keys.revision;
 
             while watcher.is_behind(&log.store.keys) {
@@ -177,7 +203,8 @@ fn the_past_the_events_and_snapshots_agree_with_what_was_there() {
         log.write(delete_all());
         log.compact(log.store.keys.revision);
         log.pass(5000);
-        assert_eq!(log.store.size(), 0, "all memory is free again");
+        assert_eq!(log.store.size(), 0, "all space is free again");
+        assert_eq!(log.store.keys.uncompacted().filter(|it| !it.is_deletion()).count(), 0);
     }
 }
 
@@ -211,7 +238,7 @@ fn a_large_response_is_worked_out_later_until_its_history_is_swept() {
 
 #[test]
 fn a_lease_ends_after_its_time_from_the_last_renewal() {
-    for version in 0..=Store::version() {
+    for version in 0..=VERSION {
         Log::with_lease_of_ten_seconds(version).must_end_in_ten_seconds();
         let mut log = Log::with_lease_of_ten_seconds(version);
         log.pass(9000);
@@ -265,10 +292,10 @@ fn assert_near(left: u64, expected: u64) {
 fn an_outage_extends_a_lease_by_its_own_length() {
     for (outage, has_election) in [(400, true), (600, false), (3000, true), (3_600_000, false)] {
         for before in [10, 4100, 9990] {
-            let mut log = Log::with_lease_of_ten_seconds(Store::version());
+            let mut log = Log::with_lease_of_ten_seconds(VERSION);
             log.pass(before);
             log.now += outage;
-            let mut log = log.restarted(Store::version());
+            let mut log = log.clone();
             if has_election {
                 log.elect();
             }
@@ -330,7 +357,7 @@ fn a_lease_ends_in_a_cluster_that_is_always_slow() {
 fn an_upgrade_leaves_a_lease_the_time_that_it_has() {
     let mut log = Log::with_lease_of_ten_seconds(0);
     log.pass(7000);
-    log.store.upgrade(1);
+    log.upgrade(1);
     assert_eq!(log.time_left(), 3250);
 }
 
@@ -399,7 +426,7 @@ fn a_deletion_at_the_compacted_revision_is_still_watched_after_a_restart() {
     log.write(delete_all());
     log.compact(3);
     log.pass(2000);
-    let store = Store::restore(&log.store.snapshot()).unwrap();
+    let store = log.clone().store;
     let step = step(&mut Watcher::new(&all_from(3), &store.keys), &store, 1000);
     assert_matches!(step, Step::Events { events, .. } if events[0].kind == DELETE);
 }
@@ -430,8 +457,8 @@ fn what_was_stored_still_opens() {
     let mut stored = &include_bytes!("stored.bin")[..];
     let mut next =
         || (!stored.is_empty()).then(|| Vec::decode_length_delimited(&mut stored).unwrap());
-    let store = Store::restore(&next().unwrap()).unwrap();
-    let mut log = Log { store, now: 0, instance: Instance(7) };
+    let store = restore(&next().unwrap()).unwrap();
+    let mut log = Log { store, now: 0, instance: Instance(7), version: 0 };
     let mut count = 0;
     while let Some((command, reply)) = next().zip(next()) {
         assert_eq!(log.apply(&command, 0), Reply::decode(&reply[..]).unwrap().result());

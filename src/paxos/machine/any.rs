@@ -65,9 +65,7 @@ pub trait Object: Send + Sync {
     fn upgrade(&mut self, version: u32);
     fn footprint(&self) -> u64;
     fn may_grow(&self, command: &[u8]) -> bool;
-    fn admits_clients(&self) -> bool {
-        true
-    }
+    fn admits_clients(&self) -> bool;
     fn elected(&self, member: &str) -> Option<Vec<u8>>;
     fn largest_command(&self) -> usize;
     fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, String>;
@@ -282,6 +280,12 @@ impl AnyStateMachine {
     #[doc(hidden)]
     pub fn view(&self) -> Result<AnyView, String> {
         ask(|| self.object.view()).map_err(|error| error.to_string())?
+    }
+
+    /// The state as it is now. `V` is the `View` of a state machine on disk, or else the state machine itself. The view of one
+    /// on disk must be dropped before this value.
+    pub fn view_as<V: Send + Sync + 'static>(&self) -> Result<Arc<V>, String> {
+        self.view()?.downcast().map_err(|_| "the view has another type".to_owned())
     }
 
     /// The answer to a command that a state machine on disk has applied before a restart.

@@ -113,6 +113,10 @@ pub trait DiskMachine: Send + 'static {
     /// The instance after that of the last command in the state, or `Instance(0)` if it has none.
     fn applied(&self) -> Result<Instance, DiskError>;
 
+    /// Tells the active [version](DiskMachine::VERSION) after the machine is opened, and whenever it rises, for
+    /// [`due`](DiskMachine::due) and for views. It must change nothing that is stored.
+    fn upgrade(&mut self, _version: u32) {}
+
     /// Applies a command, and returns the reply to its client, of at most 32 KiB.
     ///
     /// Return an error only for a cause that is local, such as a full disk. **An error or a panic stops this member**,
@@ -171,5 +175,10 @@ pub trait DiskMachine: Send + 'static {
     /// See [`StateMachine::elected`](crate::StateMachine::elected).
     fn elected(&self, _member: &str) -> Option<Vec<u8>> {
         None
+    }
+
+    /// See [`StateMachine::admits_clients`](crate::StateMachine::admits_clients).
+    fn admits_clients(&self) -> bool {
+        true
     }
 }

@@ -38,6 +38,8 @@ trait Open: Send {
     fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, DiskError>;
     fn due(&self, time: Duration) -> Option<Vec<u8>>;
     fn elected(&self, member: &str) -> Option<Vec<u8>>;
+    fn upgrade(&mut self, version: u32);
+    fn admits_clients(&self) -> bool;
 }
 
 impl<M: DiskMachine> Open for M {
@@ -71,6 +73,14 @@ impl<M: DiskMachine> Open for M {
 
     fn elected(&self, member: &str) -> Option<Vec<u8>> {
         M::elected(self, member)
+    }
+
+    fn upgrade(&mut self, version: u32) {
+        M::upgrade(self, version);
+    }
+
+    fn admits_clients(&self) -> bool {
+        M::admits_clients(self)
     }
 }
 
@@ -514,7 +524,18 @@ impl Object for OnDisk {
         self.kind.version
     }
 
-    fn upgrade(&mut self, _: u32) {}
+    fn upgrade(&mut self, version: u32) {
+        if self.live.get().is_some() {
+            self.ask("upgrade", |machine| {
+                machine.upgrade(version);
+                Ok(())
+            });
+        }
+    }
+
+    fn admits_clients(&self) -> bool {
+        self.ask("admits_clients", |machine| Ok(machine.admits_clients())).unwrap_or(false)
+    }
 
     fn footprint(&self) -> u64 {
         0

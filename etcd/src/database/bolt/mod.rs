@@ -21,7 +21,7 @@ mod write;
 use bytes::{Buf, BufMut};
 
 pub use self::read::{Reader, starts_like_database};
-pub use self::write::{Bucket, Value, Writer};
+pub use self::write::{Bucket, Entry, Value, write};
 use crate::store::fnv_1a;
 
 const MAGIC: u32 = 0xED0C_DAED;

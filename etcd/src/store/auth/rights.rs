@@ -135,16 +135,15 @@ impl<'a> Rights<'a> {
         }
         // This skips the keys of each permitted span. Otherwise, filling a lease would take quadratic time.
         let mut from = Bytes::new();
-        while let Some(key) = self.store.keys.scan_lease(id, from).flatten().next()
-            && let Some(end) = &self.permitted_around(key, access)?.end
+        while let Some(key) = self.store.keys.of_lease(id, from).next()
+            && let Some(end) = &self.permitted_around(&key, access)?.end
         {
             from = end.clone();
         }
         Ok(())
     }
 
-    /// Fails unless the caller may write all keys of these leases. It takes a set, because the check of a lease passes
-    /// its hidden keys: a command must not pass a million of them thousands of times.
+    /// Fails unless the caller may write all keys of these leases. It takes a set, so that each is checked once.
     fn check_leases(self, ids: BTreeSet<i64>) -> Result<()> {
         ids.into_iter().try_for_each(|id| self.check_lease(id, Access::Write))
     }
