@@ -190,12 +190,23 @@ impl Cluster {
 
     /// Removes a member with peers whose folder is gone, adds it again, and waits until it votes.
     pub async fn replace_by_api(&mut self, n: usize) {
+        self.add_again(n).await;
+        let etcd = self.client((n + 1) % self.members.len()).await;
+        let has_joined = async || self.listed(&etcd, n).await?.filter(|it| !it.name.is_empty());
+        eventually("the member has joined", has_joined).await;
+    }
+
+    /// Returns `None` if there is no answer.
+    async fn listed(&self, etcd: &Etcd, n: usize) -> Option<Option<Member>> {
+        let list = etcd.members(MemberListRequest { linearizable: true }).await.ok()?;
+        Some(list.members.into_iter().find(|member| member.peer_urls == [self.peer_url(n)]))
+    }
+
+    /// Removes a member with peers whose folder is gone, adds it again, and starts it.
+    pub async fn add_again(&mut self, n: usize) {
         let etcd = self.client((n + 1) % self.members.len()).await;
         let peer_urls = vec![self.peer_url(n)];
-        let find = async || {
-            let list = etcd.members(MemberListRequest { linearizable: true }).await.ok()?;
-            Some(list.members.into_iter().find(|member| member.peer_urls == peer_urls))
-        };
+        let find = async || self.listed(&etcd, n).await;
         let remove = async || match find().await? {
             Some(Member { id, .. }) => etcd.remove_member(MemberId { id }).await.ok().map(drop),
             None => Some(()),
@@ -209,10 +220,6 @@ impl Cluster {
         };
         eventually("the member is added", add).await;
         self.run(n, &[EXISTING]);
-        eventually("the member has joined", async || {
-            find().await?.filter(|it| !it.name.is_empty())
-        })
-        .await;
     }
 
     pub fn log(&self, n: usize) -> String {

@@ -242,7 +242,13 @@ async fn members_catch_up_with_2_gb_under_load() {
 
     cluster.wipe(follower);
     let replace = async {
-        cluster.replace_by_api(follower).await;
+        let starts = |cluster: &Cluster| cluster.log(follower).matches("ready for clients").count();
+        let before = starts(&cluster);
+        cluster.add_again(follower).await;
+        while starts(&cluster) == before {
+            assert_eq!(cluster.exit_status(follower), None);
+            sleep(Duration::from_millis(100)).await;
+        }
         catch_up(&cluster.client(follower).await, &etcd).await;
     };
     let puts = Puts { clients: 4, connections: 1, keys: 10_000, bytes: 256 };
