@@ -205,6 +205,7 @@ async fn large_values_are_written_about_twice() {
     let written = io.lines().find_map(|line| line.strip_prefix("write_bytes: ")).unwrap();
     let ratio = written.parse::<f64>().unwrap() / (4 * KEYS * BYTES) as f64;
     println!("for each byte of a value of 100 KB, {ratio:.2} are written");
+    assert!((1.0..=2.6).contains(&ratio), "TMPDIR must be on a disk, where writes are counted");
 }
 
 /// Waits until a member has all that another has now.
