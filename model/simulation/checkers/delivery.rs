@@ -2,9 +2,12 @@
 //!
 //! Between two actors stand two hosts, which drop what is under way, put off what can wait, and send references in place of
 //! decrees. So this checker looks at the actors themselves. While both members are sound, and their links lose nothing, a
-//! message must not be repeated for half the [bound on progress](super::progress::bound) without being heard once.
+//! message must not be repeated for half the [bound on progress](super::progress::bound) without being heard once. The
+//! time does not count in which it waits in line: older messages of its kind still arrive, as fast as the link takes them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
 
 use stateright::actor::Id;
 use synod_paxos::Instance;
@@ -35,7 +38,8 @@ struct Channel {
 
 #[derive(Debug)]
 struct Unheard {
-    /// When it was first repeated, or when a fault has last stood in its way.
+    first_sent: Time,
+    /// When it was first repeated, or when a fault or an older message has last stood in its way.
     since: Time,
     last_sent: Time,
     /// How often it was sent since then, and in all.
@@ -47,6 +51,8 @@ struct Unheard {
 pub struct DeliveryChecker {
     /// The messages that were sent and not heard, by their first instance.
     unheard: BTreeMap<(Channel, Instance), Unheard>,
+    /// When the oldest message was sent that each channel has delivered since the last check.
+    oldest_heard: BTreeMap<Channel, Time>,
     /// The kinds of which a message was heard only after it had been repeated.
     pub heard_late: BTreeSet<Repeatable>,
 }
@@ -57,30 +63,51 @@ impl DeliveryChecker {
             let (from, to) = if *is_heard { (*peer, turn.by) } else { (turn.by, *peer) };
             let channel = Channel { from, to, epoch: *epoch, kind: *kind };
             if *is_heard {
-                let covered = (channel, instances.start)..(channel, instances.end);
-                for (_, unheard) in self.unheard.extract_if(covered, |_, _| true) {
-                    self.heard_late.extend((unheard.total > 1).then_some(*kind));
-                }
+                self.on_heard(channel, instances, now);
             } else {
-                let new = Unheard { since: now, last_sent: now, times: 0, total: 0 };
-                let unheard = self.unheard.entry((channel, instances.start)).or_insert(new);
-                unheard.last_sent = now;
-                unheard.times += 1;
-                unheard.total += 1;
-                // Nobody has looked for faults in the way of a message that was sent only once.
-                if unheard.total == 2 {
-                    unheard.since = now;
-                }
+                self.on_sent(channel, instances.start, now);
             }
+        }
+    }
+
+    fn on_sent(&mut self, channel: Channel, first: Instance, now: Time) {
+        let new = Unheard { first_sent: now, since: now, last_sent: now, times: 0, total: 0 };
+        let unheard = self.unheard.entry((channel, first)).or_insert(new);
+        unheard.last_sent = now;
+        unheard.times += 1;
+        unheard.total += 1;
+        // Nobody has looked for faults in the way of a message that was sent only once.
+        if unheard.total == 2 {
+            unheard.since = now;
+        }
+    }
+
+    fn on_heard(&mut self, channel: Channel, instances: &Range<Instance>, now: Time) {
+        let covered = (channel, instances.start)..(channel, instances.end);
+        for (_, unheard) in self.unheard.extract_if(covered, |_, _| true) {
+            self.heard_late.extend((unheard.total > 1).then_some(channel.kind));
+            let oldest = self.oldest_heard.entry(channel).or_insert(now);
+            *oldest = unheard.first_sent.min(*oldest);
         }
     }
 
     /// Must be called at each [interval](super::progress::INTERVAL), and whenever a fault has begun or ended.
     pub fn check(&mut self, cluster: &Cluster) -> Result<(), Failure> {
-        let (now, limit) = (cluster.now(), bound(cluster) / 2);
+        let must_arrive = |channel, first| must_arrive(cluster, channel, first);
+        self.check_waits(cluster.now(), bound(cluster) / 2, must_arrive)
+    }
+
+    fn check_waits(
+        &mut self,
+        now: Time,
+        limit: Duration,
+        must_arrive: impl Fn(Channel, Instance) -> bool,
+    ) -> Result<(), Failure> {
         self.unheard.retain(|_, unheard| now < unheard.last_sent + limit);
+        let oldest_heard = std::mem::take(&mut self.oldest_heard);
         for (&(channel, first), unheard) in self.unheard.iter_mut().filter(|(_, it)| it.total > 1) {
-            if !must_arrive(cluster, channel, first) {
+            let is_in_line = oldest_heard.get(&channel).is_some_and(|it| *it < unheard.first_sent);
+            if is_in_line || !must_arrive(channel, first) {
                 (unheard.since, unheard.times) = (now, 0);
             } else if unheard.times >= MIN_TIMES && unheard.last_sent > unheard.since + limit {
                 let (from, to) = (Party::of(channel.from), Party::of(channel.to));
@@ -118,4 +145,35 @@ fn must_arrive(cluster: &Cluster, channel: Channel, first: Instance) -> bool {
     let is_lossy =
         cluster.links.noise != Noise::default() || cluster.narrow.contains_key(&receiver.place);
     !is_cut && !is_lossy && !is_needless
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One message is repeated from second 1 on, and another arrives each second until the 15th. Returns the second in which
+    /// the checker objects.
+    fn fails_at(are_others_older: bool) -> Option<u64> {
+        let channel =
+            Channel { from: Id::from(0), to: Id::from(1), epoch: 0, kind: Repeatable::Answer };
+        let mut checker = DeliveryChecker::default();
+        if are_others_older {
+            (1..=15).for_each(|other| checker.on_sent(channel, Instance(other), Time::ZERO));
+        }
+        (1..100).find(|&second| {
+            let now = Time::from_secs(second);
+            checker.on_sent(channel, Instance(0), now);
+            if second <= 15 {
+                checker.on_sent(channel, Instance(second), now);
+                checker.on_heard(channel, &(Instance(second)..Instance(second + 1)), now);
+            }
+            checker.check_waits(now, Duration::from_secs(20), |_, _| true).is_err()
+        })
+    }
+
+    #[test]
+    fn a_message_may_wait_for_older_ones_and_not_for_newer_ones() {
+        assert_eq!(fails_at(false), Some(23));
+        assert_eq!(fails_at(true), Some(36));
+    }
 }
