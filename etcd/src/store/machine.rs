@@ -205,6 +205,7 @@ impl Machine {
     /// Returns the machine for a member. `on_failure` is called if its disk fails or has damage, and should end the process.
     pub fn of_member(on_failure: fn(&str)) -> AnyStateMachine {
         AnyStateMachine::on_disk(move |folder| {
+            super::disk::handle_panics(on_failure);
             let store = Store::open(folder)?;
             store.disk.failure.set_handler(on_failure);
             Machine::new(store)

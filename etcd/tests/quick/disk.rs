@@ -1,7 +1,9 @@
 //! The store on its disk: power failures, damage, panics, large commands, and space.
 
+use std::cell::RefCell;
 use std::fs;
 use std::io;
+use std::panic::catch_unwind;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use synod::{DiskMachine, Instance};
 use synod_etcd::Error;
 use synod_etcd::api::*;
 use synod_etcd::store::budget::Budget;
-use synod_etcd::store::disk::{FILE, Kind};
+use synod_etcd::store::disk::{FILE, Failure, Kind, handle_panics};
 use synod_etcd::store::{Command, Machine, Reply, Store, VERSION};
 
 use crate::common::cluster::*;
@@ -293,6 +295,34 @@ fn damage_is_never_served() {
         }
     }
     assert!(noticed > rounds / 4, "{noticed} of {rounds}");
+}
+
+/// A second panic, in a destructor, would abort the process without a word of advice.
+#[test]
+fn a_panic_of_the_engine_is_handled_before_its_destructors_run() {
+    thread_local! {
+        static EVENTS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+    }
+    fn record(event: &str) {
+        EVENTS.with_borrow_mut(|events| events.push(event.to_owned()));
+    }
+    struct Transaction;
+    impl Drop for Transaction {
+        fn drop(&mut self) {
+            record("dropped");
+        }
+    }
+
+    handle_panics(record);
+    let failure = Failure::of("store".into());
+    failure.guard(|| Ok(()));
+    assert!(catch_unwind(|| panic!("in a command")).is_err());
+    let commit = || -> Result<(), Error> {
+        let _transaction = Transaction;
+        panic!("at a page")
+    };
+    assert!(failure.catch(|| failure.guard(commit)).is_err());
+    assert_eq!(EVENTS.take(), ["cannot use store: it is damaged", "dropped"]);
 }
 
 #[test]

@@ -3,12 +3,37 @@
 //! No caller could go on, so a read or a commit that fails does not return: it unwinds. From then on the store takes no
 //! command. A running member has a handler, which ends it at once.
 
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::path::PathBuf;
-use std::sync::OnceLock;
+use std::cell::RefCell;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind, set_hook, take_hook};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Once, OnceLock};
 use std::{fmt, io};
 
 use crate::Error;
+
+thread_local! {
+    /// The file that redb is working on in this thread.
+    static IN_USE: RefCell<Option<Arc<PathBuf>>> = const { RefCell::new(None) };
+}
+
+/// Calls the handler as soon as redb panics, before anything unwinds: one of its destructors may meet the same damage, and
+/// that aborts the process.
+pub fn handle_panics(handler: fn(&str)) {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        let hook = take_hook();
+        set_hook(Box::new(move |panic| {
+            hook(panic);
+            if let Ok(Some(file)) = IN_USE.try_with(RefCell::take) {
+                handler(&in_words(&file, &Damaged));
+            }
+        }));
+    });
+}
+
+fn in_words(file: &Path, why: &dyn fmt::Display) -> String {
+    format!("cannot use {}: {why}", file.display())
+}
 
 #[derive(Debug)]
 pub struct Damaged;
@@ -23,14 +48,14 @@ impl std::error::Error for Damaged {}
 
 #[derive(Debug, Default)]
 pub struct Failure {
-    file: PathBuf,
+    file: Arc<PathBuf>,
     first: OnceLock<String>,
     handler: OnceLock<fn(&str)>,
 }
 
 impl Failure {
     pub fn of(file: PathBuf) -> Self {
-        Failure { file, ..Failure::default() }
+        Failure { file: Arc::new(file), ..Failure::default() }
     }
 
     pub fn set_handler(&self, handler: fn(&str)) {
@@ -42,7 +67,7 @@ impl Failure {
     }
 
     pub fn raise(&self, why: &Error) -> ! {
-        let words = self.first.get_or_init(|| format!("cannot use {}: {why}", self.file.display()));
+        let words = self.first.get_or_init(|| in_words(&self.file, why));
         if let Some(handler) = self.handler.get() {
             handler(words);
         }
@@ -52,7 +77,10 @@ impl Failure {
     /// Runs a call of redb, which may panic at a damaged page.
     #[inline]
     pub fn guard<T>(&self, call: impl FnOnce() -> Result<T, Error>) -> T {
-        match catch_unwind(AssertUnwindSafe(call)) {
+        let outer = IN_USE.replace(Some(Arc::clone(&self.file)));
+        let outcome = catch_unwind(AssertUnwindSafe(call));
+        IN_USE.set(outer);
+        match outcome {
             Ok(Ok(value)) => value,
             Ok(Err(why)) => self.raise(&why),
             Err(_) => self.raise(&Damaged.into()),

@@ -18,7 +18,7 @@ use redb::{
     WriteTransaction,
 };
 
-pub use self::failure::{Damaged, Failure};
+pub use self::failure::{Damaged, Failure, handle_panics};
 use self::table::AnyTable;
 use crate::Error;
 
