@@ -148,6 +148,7 @@ mutants! {
     piece_as_a_command: "piece-as-a-command" in 4;
     disk_ahead_applies_again: "disk-ahead-applies-again" in 8;
     disk_behind_goes_on: "disk-behind-goes-on" in 14;
+    trim_before_sync: "trim-before-sync" in 7;
     backlog_skipped: "backlog-skipped" in 4;
     follower_reads_ahead: "follower-reads-ahead" in 19;
     pieces_left_out: "pieces-left-out" in 19;
