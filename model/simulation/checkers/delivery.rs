@@ -39,6 +39,8 @@ struct Channel {
 #[derive(Debug)]
 struct Unheard {
     first_sent: Time,
+    /// The first copy may be lost, so this is when it has got into the line.
+    first_repeated: Time,
     /// When it was first repeated, or when a fault or an older message has last stood in its way.
     since: Time,
     last_sent: Time,
@@ -71,13 +73,21 @@ impl DeliveryChecker {
     }
 
     fn on_sent(&mut self, channel: Channel, first: Instance, now: Time) {
-        let new = Unheard { first_sent: now, since: now, last_sent: now, times: 0, total: 0 };
+        let new = Unheard {
+            first_sent: now,
+            first_repeated: now,
+            since: now,
+            last_sent: now,
+            times: 0,
+            total: 0,
+        };
         let unheard = self.unheard.entry((channel, first)).or_insert(new);
         unheard.last_sent = now;
         unheard.times += 1;
         unheard.total += 1;
         // Nobody has looked for faults in the way of a message that was sent only once.
         if unheard.total == 2 {
+            unheard.first_repeated = now;
             unheard.since = now;
         }
     }
@@ -106,7 +116,8 @@ impl DeliveryChecker {
         self.unheard.retain(|_, unheard| now < unheard.last_sent + limit);
         let oldest_heard = std::mem::take(&mut self.oldest_heard);
         for (&(channel, first), unheard) in self.unheard.iter_mut().filter(|(_, it)| it.total > 1) {
-            let is_in_line = oldest_heard.get(&channel).is_some_and(|it| *it < unheard.first_sent);
+            let is_in_line =
+                oldest_heard.get(&channel).is_some_and(|it| *it < unheard.first_repeated);
             if is_in_line || !must_arrive(channel, first) {
                 (unheard.since, unheard.times) = (now, 0);
             } else if unheard.times >= MIN_TIMES && unheard.last_sent > unheard.since + limit {
@@ -157,6 +168,7 @@ mod tests {
         let channel =
             Channel { from: Id::from(0), to: Id::from(1), epoch: 0, kind: Repeatable::Answer };
         let mut checker = DeliveryChecker::default();
+        checker.on_sent(channel, Instance(0), Time::ZERO);
         if are_others_older {
             (1..=15).for_each(|other| checker.on_sent(channel, Instance(other), Time::ZERO));
         }
@@ -173,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_message_may_wait_for_older_ones_and_not_for_newer_ones() {
-        assert_eq!(fails_at(false), Some(23));
+        assert_eq!(fails_at(false), Some(22));
         assert_eq!(fails_at(true), Some(36));
     }
 }
