@@ -11,6 +11,7 @@ mod load;
 mod round_trip;
 mod scaling;
 mod side_by_side;
+mod soak;
 mod speed;
 mod surplus;
 mod timing;
