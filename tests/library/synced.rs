@@ -110,6 +110,25 @@ fn a_member_that_has_missed_more_than_the_tail_gets_a_copy_which_is_deleted_afte
 }
 
 #[test]
+fn a_tail_with_a_gap_is_not_sent() {
+    let mut cluster = three(on_disk(true));
+    cluster.kill(2);
+    put(&mut cluster, 24);
+    let mut disk = cluster.members[0].roles[0].disk.clone();
+    let mut tail = disk.file_names();
+    tail.retain(|name| name.starts_with(INCREMENT_PREFIX));
+    disk.remove(&tail[tail.len() - 2]).unwrap();
+    cluster.start(2);
+    let mut known = Instance(0);
+    while !has_fetched(&cluster, 2) {
+        assert!(known < Instance(6), "it has got the decrees before {known}");
+        known = cluster.members[2].leader().map_or(known, |it| it.learner().first_unchosen());
+        cluster.pass(MILLI / 10);
+    }
+    cluster.finish();
+}
+
+#[test]
 fn a_copy_that_has_failed_is_soon_tried_again() {
     let mut cluster = three(on_disk(true));
     cluster.kill(2);
