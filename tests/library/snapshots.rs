@@ -1005,13 +1005,13 @@ fn a_snapshot_costs_what_has_changed_and_the_files_do_not_pile_up() {
     assert!(written.values().sum::<usize>() < 21_000_000, "full snapshots would have 60 MB");
 
     // Another leader gets a full snapshot, and all decrees after it.
-    assert!(leader.snapshotter.decrees(Instance(5)).unwrap().is_none());
+    assert!(leader.snapshotter.decrees(Instance(5)..Instance(6)).unwrap().is_none());
     let Some(Transfer::Offer { until, .. }) = leader.snapshotter.offer(Instance(901)) else {
         panic!()
     };
     assert!(until < Instance(901));
     for at in until.0..901 {
-        let decrees = leader.snapshotter.decrees(Instance(at)).unwrap().unwrap();
+        let decrees = leader.snapshotter.decrees(Instance(at)..Instance(at + 1)).unwrap().unwrap();
         assert_eq!(decrees.decrees().next(), Some(numbered_put(at, 10_000)));
     }
 }
@@ -1030,13 +1030,16 @@ fn a_damaged_increment_is_named_or_gives_the_right_state() {
             "byte {at}"
         );
         disk.corrupt(&name, |bytes| bytes.truncate(at));
-        assert!(Snapshotter::new(shelf.clone()).decrees(Instance(1)).is_err(), "{at} bytes");
+        assert!(
+            Snapshotter::new(shelf.clone()).decrees(Instance(1)..Instance(2)).is_err(),
+            "{at} bytes"
+        );
         disk.corrupt(&name, |bytes| bytes.clone_from(&whole));
     }
 
     // A leader that needs these decrees gets a new full snapshot instead.
     disk.corrupt(&name, Vec::clear);
-    assert!(leader.snapshotter.decrees(Instance(1)).is_err());
+    assert!(leader.snapshotter.decrees(Instance(1)..Instance(2)).is_err());
     assert_matches!(
         leader.snapshotter.offer(Instance(2)),
         Some(Transfer::Offer { until: Instance(2), .. })
@@ -1064,7 +1067,7 @@ fn after_a_damaged_increment_a_machine_on_disk_writes_its_next_snapshot_in_full(
     assert_eq!([1, 2, 3].map(|until| keep(&mut snapshotter, until)), [1, 1, 1]);
     let increment = disk.files().into_keys().find(|name| name.starts_with("increment")).unwrap();
     disk.corrupt(&increment, Vec::clear);
-    assert!(snapshotter.decrees(Instance(1)).is_err());
+    assert!(snapshotter.decrees(Instance(1)..Instance(2)).is_err());
     assert_eq!([4, 5].map(|until| keep(&mut snapshotter, until)), [4, 4]);
 }
 

@@ -120,11 +120,11 @@ fn a_tail_with_a_gap_is_not_sent() {
     disk.remove(&tail[tail.len() - 2]).unwrap();
     cluster.start(2);
     let mut known = Instance(0);
-    while !has_fetched(&cluster, 2) {
+    cluster.until(|cluster| {
         assert!(known < Instance(6), "it has got the decrees before {known}");
         known = cluster.members[2].leader().map_or(known, |it| it.learner().first_unchosen());
-        cluster.pass(MILLI / 10);
-    }
+        has_fetched(cluster, 2)
+    });
     cluster.finish();
 }
 

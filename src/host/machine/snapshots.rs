@@ -281,12 +281,7 @@ impl Snapshots {
             let (epoch, Message::Snapshot(snapshot)) = message.parts() else { continue };
             let asked = wanted_by(to).unwrap_or_default();
             let trimmed = view.leader().map_or(asked.start, |leader| leader.learner().trimmed());
-            // The peer would need a copy after all, so the decrees before the gap would be sent in vain.
-            let on_disk = if self.snapshotter.has_gap(asked.start..trimmed) {
-                Ok(None)
-            } else {
-                self.snapshotter.decrees(asked.start)
-            };
+            let on_disk = self.snapshotter.decrees(asked.start..trimmed);
             if let Some(decrees) = self.ok_or_warn(on_disk, view).flatten() {
                 let max_bytes = view.setup.map_or(PAGE, |setup| setup.limits.resend);
                 let decrees = decrees.slice(places(asked.start, &asked)).up_to(max_bytes);

@@ -36,6 +36,7 @@ mod synced;
 mod transfer;
 
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -246,12 +247,22 @@ impl Snapshotter {
         Ok(())
     }
 
-    /// Reads some trimmed decrees from this instance on; `None` if no increment or history has this instance.
+    /// Reads the first few of these trimmed decrees; `None` if no increment or history has the first.
     ///
-    /// If no full snapshot covers the instance either, a file is damaged or lost, and the snapshotter writes a new one.
+    /// A [tail](Tail) has a gap where this leader has not been primary, as at a change of members. The decrees before a
+    /// gap count as missing, because the peer would need a copy after all.
+    ///
+    /// If no full snapshot covers the first either, a file is damaged or lost, and the snapshotter writes a new one.
     /// If it does not have that state any more, it [asks for the current one](Self::wants_state).
-    pub fn decrees(&mut self, from: Instance) -> Result<Option<Block>, SnapshotError> {
+    pub fn decrees(&mut self, wanted: Range<Instance>) -> Result<Option<Block>, SnapshotError> {
         let Some(dir) = &self.dir else { return Ok(None) };
+        let from = wanted.start;
+        if dir.is_synced() {
+            let end = dir.reach(from);
+            if from < end && end < wanted.end {
+                return Ok(None);
+            }
+        }
         let decrees = match dir.decrees(from) {
             Ok(None) => {
                 dir.history(from).map(|it| it.filter(|it| it.first == from).map(|it| it.decrees))

@@ -10,7 +10,6 @@
 //! checkpoints, so no command is lost that the machine has had only in memory.
 
 use std::io;
-use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use synod_paxos::Instance;
@@ -99,14 +98,6 @@ impl SnapshotDir {
 }
 
 impl Snapshotter {
-    /// Returns true if the tail has the first of these instances, and not all. It has a gap where this leader has not been
-    /// primary, as at a change of members.
-    pub fn has_gap(&self, instances: Range<Instance>) -> bool {
-        let Some(dir) = self.dir.as_ref().filter(|dir| dir.is_synced()) else { return false };
-        let end = dir.reach(instances.start);
-        instances.start < end && end < instances.end
-    }
-
     /// Returns the offer of a copy for a leader that lacks the decrees from this instance on. If there is none yet, asks
     /// for the current state. `has_primary` tells that this leader follows a third one.
     pub fn offer_copy(&mut self, from: Instance, has_primary: bool) -> Option<Transfer> {
