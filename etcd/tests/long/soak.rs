@@ -56,7 +56,7 @@ async fn memory_stays_flat_while_clients_come_and_go() {
         megabytes.push(of_members.iter().sum::<u64>());
     }
 
-    assert!(failures * 100 < number);
+    assert_eq!(failures, 0);
     // Caches fill in the first third.
     let peaks = megabytes.chunks(megabytes.len().div_ceil(3)).flat_map(|third| third.iter().max());
     let [_, middle, last] = peaks.collect::<Vec<_>>()[..] else { panic!("it needs more minutes") };
