@@ -47,6 +47,16 @@ fn provider() -> CryptoProvider {
     }
 }
 
+/// Returns the provider for certificates, whose types of keys the program chooses.
+fn provider_for_certificates() -> Arc<CryptoProvider> {
+    let mut own = provider();
+    if let Some(of_program) = CryptoProvider::get_default() {
+        own.key_provider = of_program.key_provider;
+        own.signature_verification_algorithms = of_program.signature_verification_algorithms;
+    }
+    Arc::new(own)
+}
+
 /// Returns the server name under which the holder of this key dials.
 pub(super) fn server_name(key: &Key) -> String {
     format!("k{:08x}", u32::from_be_bytes(key.id))
@@ -89,7 +99,8 @@ impl Identities {
     pub(super) fn new(keyring: Arc<Keyring>) -> Arc<Self> {
         let provider = Arc::new(provider());
         let certificates = keyring.certificates().cloned();
-        let x509 = certificates.map(|certificates| X509::new(certificates, Arc::clone(&provider)));
+        let x509 =
+            certificates.map(|certificates| X509::new(certificates, provider_for_certificates()));
         Arc::new(Identities { keyring, provider, pairs: Mutex::default(), x509 })
     }
 

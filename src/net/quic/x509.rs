@@ -11,7 +11,7 @@ use quinn_proto::Connection;
 use quinn_proto::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -96,8 +96,8 @@ impl X509 {
             Some(identity) => identity,
             None => {
                 let key = PrivateKeyDer::try_from(key).map_err(io::Error::other)?;
-                let identity = CertifiedKey::from_der(chain, key, &self.provider);
-                Arc::new(identity.map_err(io::Error::other)?)
+                let key = self.provider.key_provider.load_private_key(key);
+                Arc::new(CertifiedKey::new(chain, key.map_err(io::Error::other)?))
             }
         };
         *last = Some(Arc::clone(&identity));
@@ -148,8 +148,10 @@ macro_rules! verify_signatures {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
+            let key =
+                self.certificates.public_key(certificate).ok_or(CertificateError::BadEncoding)?;
             let algorithms = &self.provider.signature_verification_algorithms;
-            verify_tls13_signature(message, certificate, signature, algorithms)
+            verify_tls13_signature_with_raw_key(message, &key.into(), signature, algorithms)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
