@@ -66,6 +66,10 @@ pub(super) struct Args {
     /// The address of this machine to listen at, instead of `bind` in the file.
     #[arg(long, value_name = "IP")]
     bind: Option<std::net::IpAddr>,
+    /// The port to listen at, if the network maps the member's port to another one, as for a container. The member's
+    /// roles must share one address.
+    #[arg(long, value_name = "PORT", requires = "bind")]
+    bind_port: Option<u16>,
     /// Do not wait for MEMBER, because it will never answer. Read docs/recovery.md first if MEMBER is only slow or
     /// unreachable: without the answer of MEMBER, the member that starts may not notice that its own disk was lost.
     /// Repeat the option for several members.
@@ -111,6 +115,10 @@ impl Args {
             };
         };
         member.bind = self.bind.or(member.bind);
+        member.bind_port = self.bind_port;
+        if self.bind_port.is_some() && member.addresses().min() != member.addresses().max() {
+            return Err(format!("--bind-port is one port, and {} has two addresses", self.name));
+        }
         if let Some(data) = &self.data {
             member.data = std::path::absolute(data).map_err(|error| format!("--data: {error}"))?;
         }

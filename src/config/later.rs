@@ -30,6 +30,7 @@ impl MemberConfig {
             leader,
             acceptor,
             bind,
+            bind_port: None,
             places: [None; 2],
             is_given: false,
         }
@@ -191,6 +192,7 @@ impl ClusterConfig {
                 data: known.data.clone(),
                 is_given: known.is_given,
                 bind: if stays { known.bind } else { new.bind },
+                bind_port: known.bind_port,
                 ..new
             }
         };

@@ -125,6 +125,8 @@ pub struct MemberConfig {
     /// The IP address on which the member listens; `None` to listen on the addresses of its roles. With or without this
     /// setting, the member listens on the ports of its roles.
     pub bind: Option<IpAddr>,
+    /// The port on which a member with one address listens, if the network maps the port of its roles to another one.
+    pub(crate) bind_port: Option<u16>,
     /// The indexes of the leader and the acceptor; `None` for the position in the configuration.
     pub(crate) places: [Option<u16>; 2],
     /// True if the member was told to run at its addresses, whatever any epoch says.
@@ -601,6 +603,7 @@ impl File<'_> {
                 leader,
                 acceptor,
                 bind: bind.as_ref().map(|bind| self.bind(bind)).transpose()?,
+                bind_port: None,
                 places: [leader_place, acceptor_place].map(|it| it.map(u16::from)),
                 is_given: false,
             });

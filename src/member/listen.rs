@@ -75,7 +75,7 @@ impl ClusterConfig {
         at: &Address,
     ) -> Result<(SocketAddr, Vec<SocketAddr>), MemberError> {
         if let Some(ip) = member.bind {
-            return Ok((SocketAddr::new(ip, at.port()), Vec::new()));
+            return Ok((SocketAddr::new(ip, member.bind_port.unwrap_or(at.port())), Vec::new()));
         }
         let cannot = |source| MemberError::Resolve { address: at.clone(), source };
         let mut found = at.look_up().map_err(cannot)?;
