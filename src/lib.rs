@@ -139,7 +139,7 @@ pub use self::{
     membership::party::RoleKind,
     net::pump::End,
     status::{AcceptorStatus, LeaderStatus, Noticed, RoleStatus, SlowDisk, Status, StoreStatus},
-    storage::disk_machine::{DiskError, DiskMachine, DiskSync},
+    storage::disk_machine::{DiskError, DiskMachine, DiskSync, with_temporary_folder},
     storage::journal::disk::Recovered,
     wire::certificates::Certificates,
 };

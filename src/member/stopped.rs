@@ -155,7 +155,7 @@ impl StoppedMember {
         copy.map(Some).map_err(|error| {
             let words = format!(
                 "cannot open a copy of it below {}: {error}",
-                std::env::temp_dir().display()
+                disk_machine::temporary_folder().display()
             );
             MemberError::Folder { path, source: io::Error::other(words) }
         })

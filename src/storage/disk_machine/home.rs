@@ -7,6 +7,7 @@
 //! **Architecture invariant: half a state never has the name of a generation.** So a folder also loses its name, durably,
 //! before its files are deleted. All changes go through a [`Tree`], where the simulator checks their order.
 
+use std::cell::RefCell;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,6 +21,23 @@ use crate::env::tree::{TemporaryTree, Tree, copy_folder};
 
 /// The name of a home in a member's data directory.
 pub const FOLDER: &str = "machine";
+
+thread_local! {
+    static TEMPORARY_FOLDER: RefCell<Option<PathBuf>> = const { RefCell::new(None) };
+}
+
+/// Lets the machines on disk that `work` opens outside a member have their files in this folder, and not in `TMPDIR`. That
+/// is often small, or cannot be written in a container.
+pub fn with_temporary_folder<T>(folder: &Path, work: impl FnOnce() -> T) -> T {
+    let outer = TEMPORARY_FOLDER.replace(Some(folder.to_owned()));
+    let result = work();
+    TEMPORARY_FOLDER.set(outer);
+    result
+}
+
+pub fn temporary_folder() -> PathBuf {
+    TEMPORARY_FOLDER.with_borrow(Clone::clone).unwrap_or_else(std::env::temp_dir)
+}
 
 /// The folder with all generations of one leader's machine.
 #[derive(Debug)]
@@ -84,7 +102,7 @@ impl Home {
 
     /// A temporary home with copies of the generations in this folder. A machine may write when it opens.
     pub fn copy_of(folder: &Path) -> io::Result<Self> {
-        let tree = TemporaryTree::create(&std::env::temp_dir())?;
+        let tree = TemporaryTree::create(&temporary_folder())?;
         let mut owner = 0;
         for entry in fs::read_dir(folder)? {
             let entry = entry?;
@@ -98,7 +116,7 @@ impl Home {
 
     /// A home for a machine that belongs to no member. It is deleted with its last generation.
     pub(super) fn temporary() -> io::Result<Self> {
-        let tree = TemporaryTree::create(&std::env::temp_dir())?;
+        let tree = TemporaryTree::create(&temporary_folder())?;
         Home::open(Arc::new(tree), 0, Buggify::NONE)
     }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use synod_paxos::{Context, Instance};
 
-pub use self::home::{FOLDER, Home};
+pub use self::home::{FOLDER, Home, temporary_folder, with_temporary_folder};
 pub use self::on_disk::{OnDisk, Place};
 
 /// Any error of a [`DiskMachine`].
