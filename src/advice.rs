@@ -26,6 +26,10 @@ pub enum Remedy {
     ListenEverywhere,
     /// Give keys to a cluster that has none, and whose members other machines can reach.
     MakeKeys,
+    /// Name the page of the manual that tells how to recover.
+    RecoveryPage,
+    /// Bring the cluster's file up to date after a change of members. The words are empty if nobody needs to.
+    RenewFile,
 }
 
 pub(crate) type Adviser = dyn Fn(Remedy) -> String + Send + Sync;

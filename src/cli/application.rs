@@ -139,6 +139,18 @@ impl Application {
         self
     }
 
+    /// Lets tables and pages say leader, follower and learner, for operators who know Raft. This holds for the whole process.
+    pub fn terms_of_raft(self) -> Self {
+        super::terms::ARE_OF_RAFT.store(true, std::sync::atomic::Ordering::Relaxed);
+        self
+    }
+
+    /// Lets the log go to this writer, and not to the standard error. This holds for the whole process.
+    pub fn log_to(self, writer: impl std::io::Write + Send + 'static) -> Self {
+        super::log_queue::DESTINATION.get_or_init(|| std::sync::Mutex::new(Box::new(writer)));
+        self
+    }
+
     /// Lets `init --from` also take the backups of another program, such as one that this program replaces.
     ///
     /// The function gets the file first, and returns its state, or `None` if the file is not of its format. The new cluster

@@ -12,6 +12,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use serde::Serialize;
 
 use super::rates::{RateMeter, Rates};
+use super::terms::{in_terms, replacements};
 use crate::client::health::Health;
 use crate::client::status_client::{Checkup, Found, StatusClient, StatusError};
 use crate::config::ClusterConfig;
@@ -41,6 +42,9 @@ struct View<'a> {
     health: Health,
     members: Vec<Row<'a>>,
     rates: Option<Rates>,
+    /// The words that the page shows in the place of those of Paxos.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    terms: BTreeMap<&'static str, &'static str>,
 }
 
 #[derive(Default, Serialize)]
@@ -92,11 +96,26 @@ fn watch(mut config: ClusterConfig, own: &str, asked: &Receiver<()>, latest: &La
                     (Instant::now(), StatusClient::new(&config)?)
                 }
             };
-            let checkup = client.insert(known).1.check_up(WITHIN)?;
-            let (health, rates) =
+            let checkup = known.1.check_up(WITHIN)?;
+            if let Some(later) = known.1.later_config(&config) {
+                config = later;
+                return Ok("null".to_owned());
+            }
+            client = Some(known);
+            let (mut health, rates) =
                 (checkup.health(&config), meter.measure(&checkup, Instant::now()));
-            let view =
-                View { cluster: &config.cluster, own, health, members: rows(&checkup), rates };
+            for finding in &mut health.findings {
+                finding.words = in_terms(&finding.words, &config);
+            }
+            let terms = replacements().iter().copied().collect();
+            let view = View {
+                cluster: &config.cluster,
+                own,
+                health,
+                members: rows(&checkup),
+                rates,
+                terms,
+            };
             Ok(serde_json::to_string(&view).unwrap_or_default())
         };
         let json = look()

@@ -10,7 +10,7 @@
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use std::{mem, panic, thread};
 
@@ -25,6 +25,9 @@ const CAPACITY: usize = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 static QUEUE: LogQueue = LogQueue::new();
+
+/// Takes the place of the standard error.
+pub(super) static DESTINATION: OnceLock<Mutex<Box<dyn Write + Send>>> = OnceLock::new();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stream {
@@ -115,9 +118,10 @@ pub(super) fn flush() -> bool {
 
 /// Writes to the standard output or the standard error. Returns false if that failed.
 fn write(stream: Stream, text: &[u8]) -> bool {
-    match stream {
-        Stream::Output => write_out(text),
-        Stream::Error => io::stderr().write_all(text).is_ok(),
+    match (stream, DESTINATION.get()) {
+        (Stream::Output, _) => write_out(text),
+        (Stream::Error, None) => io::stderr().write_all(text).is_ok(),
+        (Stream::Error, Some(own)) => own.lock().is_ok_and(|mut own| own.write_all(text).is_ok()),
     }
 }
 

@@ -10,6 +10,8 @@ use super::config::{AddressArgs, ConfigFile, seconds};
 use super::output::{
     Bars, Exit, Verdict, fail, fail_by, grouped, json_of_members, say, table, warn,
 };
+use super::terms::{are_of_raft, in_terms, term};
+use crate::advice::{Remedy, advice};
 use crate::client::census::{ListedMember, ListedRole, MemberList, RoleState};
 use crate::client::change::{Change, ChangeError};
 use crate::config::{ClusterConfig, MemberConfig};
@@ -205,7 +207,7 @@ fn apply(change: &Change, config: &ClusterConfig, timeout: f64, as_json: bool, d
     if as_json {
         json_of_members(&members);
     } else {
-        say(format_args!("{}\n", for_operator(done)));
+        say(format_args!("{}\n", for_operator(&in_terms(done, &members.config))));
         show(&members, config);
     }
     Ok(Verdict::Holds)
@@ -241,7 +243,8 @@ fn show(list: &MemberList, file: &ClusterConfig) {
         "epoch {epoch} of {cluster}, since instance {}, protocol {version}",
         grouped(begin.0)
     ));
-    let mut rows = table(["member", "leader", "acceptor", "disk", "speaks", "state"], &[]);
+    let mut rows =
+        table(["member", "leader", "acceptor", "disk", "speaks", "state"].map(term), &[]);
     rows.may_leave_out(&[4, 3]);
     for ListedMember { name, leader, acceptor, learner } in &list.members {
         let roles = || acceptor.iter().chain(leader);
@@ -256,8 +259,9 @@ fn show(list: &MemberList, file: &ClusterConfig) {
             .unwrap_or_default();
         let state = match roles().map(|role| role.state).max().unwrap_or(RoleState::Silent) {
             RoleState::Up if *learner => "learner",
+            RoleState::Up if are_of_raft() => "follower",
             RoleState::Up => "takes part",
-            RoleState::Primary => "primary",
+            RoleState::Primary => term("primary"),
             RoleState::Leaving => "removed, still needed",
             RoleState::CatchingUp => "catches up",
             RoleState::Starting => "starts",
@@ -271,13 +275,18 @@ fn show(list: &MemberList, file: &ClusterConfig) {
     let listed = config.listed();
     let (all, (phase1, phase2)) = (listed.acceptors().count(), listed.sizes());
     say(format_args!(
-        "\n{} of {all} acceptors may be down.",
-        all.saturating_sub(phase1.max(phase2))
+        "\nA quorum is left after the loss of {} of the {all} {}.",
+        all.saturating_sub(phase1.max(phase2)),
+        term("acceptors")
     ));
     if !list.released {
         say("The last change is not released yet: keep all these members running.");
     }
     if !file.parties().eq(config.parties()) {
-        say("Your file lists other members. `synod member list --file` prints a new one.");
+        let usual = "Your file lists other members. `synod member list --file` prints a new one.";
+        let words = advice(Remedy::RenewFile, usual);
+        if !words.is_empty() {
+            say(for_operator(&words));
+        }
     }
 }

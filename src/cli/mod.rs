@@ -26,6 +26,7 @@ mod restore;
 mod snapshot;
 mod status;
 pub(crate) mod table;
+mod terms;
 
 use std::ffi::OsString;
 use std::path::PathBuf;

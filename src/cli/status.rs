@@ -14,6 +14,7 @@ use super::output::{
 };
 use super::rates::{RateMeter, Rates};
 use super::table::{columns, wrap};
+use super::terms::{are_of_raft, in_terms, term};
 use crate::client::census::MemberList;
 use crate::client::health::{Finding, Health, State};
 use crate::client::status_client::{Endpoint, Found, Place, StatusClient, StatusError};
@@ -82,6 +83,10 @@ pub(super) fn run(args: &Args) -> Exit {
         let status_client = StatusClient::new(&config).map_err(StatusError::from);
         let status_client = status_client.map_err(fail_by(Verdict::NotDone))?;
         let checkup = status_client.check_up(within).map_err(fail_by(Verdict::NotDone))?;
+        if let Some(later) = status_client.later_config(&config) {
+            config = later;
+            continue;
+        }
         let (health, found) = (checkup.health(&config), &checkup.found);
         let rates = meter.measure(&checkup, Instant::now());
         if args.json {
@@ -183,8 +188,9 @@ fn text(
         vec![format!("{} is {}", config.cluster, paint(health.verdict.name(), health.verdict))];
     let width = columns().unwrap_or(usize::MAX);
     for Finding { state, words, .. } in &health.findings {
-        for (number, line) in
-            wrap(&for_operator(words), width.saturating_sub(2)).into_iter().enumerate()
+        for (number, line) in wrap(&for_operator(&in_terms(words, config)), width.saturating_sub(2))
+            .into_iter()
+            .enumerate()
         {
             lines.push(match (state, number) {
                 (State::Healthy, _) => format!("  {line}"),
@@ -203,20 +209,24 @@ fn text(
     format!("{}\n\n{}\n\n{}", lines.join("\n"), leaders(found, &names), acceptors(found, &names))
 }
 
-fn leaders(found: &[Place], names: &Names) -> String {
+fn leaders(places: &[Place], names: &Names) -> String {
     let headings =
         ["leader", "stance", "primary", "ballot", "chosen", "commands", "gaps", "dropped"];
-    let mut rows = table(headings, &[4, 5, 6, 7]);
+    let mut rows = table(headings.map(term), &[4, 5, 6, 7]);
     rows.may_leave_out(&[5, 7]);
-    for (asked, found) in found.iter().filter(|(asked, _)| asked.part == RoleKind::Leader) {
+    for (asked, found) in places.iter().filter(|(asked, _)| asked.part == RoleKind::Leader) {
         let mut cells = vec![asked.member.clone()];
         match taking_part(found) {
             Err(words) => cells.push(words),
             Ok(status) => {
                 let RoleStatus::Leader(leader) = &status.role else { continue };
                 let primary = leader.primary.map(|primary| names.leader(primary));
+                let votes = places
+                    .iter()
+                    .any(|(it, _)| it.member == asked.member && it.part == RoleKind::Acceptor);
+                let stance = if are_of_raft() && !votes { "learner" } else { term(&leader.stance) };
                 cells.extend([
-                    leader.stance.clone(),
+                    stance.to_owned(),
                     primary.unwrap_or_else(|| "not known".to_owned()),
                     names.ballot_in_words(leader.ballot),
                     grouped(leader.first_unchosen.0),
@@ -233,7 +243,7 @@ fn leaders(found: &[Place], names: &Names) -> String {
 
 fn acceptors(found: &[Place], names: &Names) -> String {
     let headings = ["acceptor", "state", "promised", "votes", "dropped", "journal", "last sync"];
-    let mut rows = table(headings, &[3, 4, 5]);
+    let mut rows = table(headings.map(term), &[3, 4, 5]);
     rows.may_leave_out(&[6, 4]);
     for (asked, found) in found.iter().filter(|(asked, _)| asked.part == RoleKind::Acceptor) {
         let mut cells = vec![asked.member.clone()];

@@ -306,10 +306,11 @@ impl Survey<'_> {
         let since = if longest.is_empty() { "" } else { "; " };
         let words = format!(
             "no answer from {members} ({roles}): not up, or not to be reached{since}{}. See whether it runs. If not, \
-             the end of its log says why, and docs/recovery.md says what to do. If the log gives no reason, the \
+             the end of its log says why, and {} says what to do. If the log gives no reason, the \
              member was killed: start it again. If it runs, it may be paused (state T in ps; kill -CONT resumes \
              it), cut off from the network, or of another version of synod",
-            longest.join(", ")
+            longest.join(", "),
+            advice(Remedy::RecoveryPage, "docs/recovery.md")
         );
         finding("silent", State::Degraded, words)
     }

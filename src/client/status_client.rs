@@ -211,11 +211,24 @@ impl StatusClient {
     /// Their answers arrive together with those of the next requests.
     pub(crate) fn watch_members(&self) -> Result<Membership, StatusError> {
         let latest = self.latest().clone();
-        let gossip =
-            GossipMessage { stage: latest.stage(), asks: true, ..GossipMessage::default() };
-        let gossip = encode_one(self.net.me().header(Party::Client, 0), &gossip)?;
-        self.members.iter().for_each(|asked| _ = self.net.send(asked.party, &gossip));
+        self.members.iter().try_for_each(|asked| self.ask_for_members(asked))?;
         Ok(latest)
+    }
+
+    fn ask_for_members(&self, asked: &Endpoint) -> Result<(), StatusError> {
+        let gossip =
+            GossipMessage { stage: self.latest().stage(), asks: true, ..GossipMessage::default() };
+        let _sent = self
+            .net
+            .send(asked.party, &encode_one(self.net.me().header(Party::Client, 0), &gossip)?);
+        Ok(())
+    }
+
+    /// Returns this client's configuration with later members, if a role has told of any with its status. A
+    /// [check-up](Self::check_up) has then missed some, and must be repeated by a client with the result.
+    pub fn later_config(&self, config: &ClusterConfig) -> Option<ClusterConfig> {
+        let latest = self.latest();
+        (latest.epoch.number > config.epoch()).then(|| config.at(&latest))
     }
 
     /// All roles of all members, in the order of the configuration.
@@ -478,6 +491,9 @@ impl StatusClient {
         let (mut heard, mut inbox) = (Heard::default(), Inbox::default());
         while wants_more(&heard, whom) && self.net.now() < deadline {
             for asked in whom.iter().filter(|asked| !heard.of(asked.party)) {
+                if request == StatusRequest::Status {
+                    self.ask_for_members(asked)?;
+                }
                 let requests = match request {
                     StatusRequest::Status => &[StatusRequest::Noticed, request][..],
                     _ => &[request],

@@ -384,7 +384,7 @@ impl<'a> Installation<'a> {
         let file = match SnapshotFile::open(folder, BEGINS) {
             Err(SnapshotError::File(error)) if error.kind() == io::ErrorKind::NotFound => {
                 let (name, path) = (&self.member.name, self.base.join(BEGINS));
-                tracing::warn!(
+                tracing::info!(
                     "{name} asks the other leaders for the state that the cluster begins with: if none of them \
                      has it, copy it to {}",
                     path.display()

@@ -3,7 +3,7 @@
 
 /** @typedef {{ name: string, roles: { leader?: string, acceptor?: string }, lag: number | null, sync_us: number | null }} Row */
 /** @typedef {{ commands_per_second: number, reads_per_second: number, commit_ms: number | null }} Rates */
-/** @typedef {{ cluster: string, own: string, verdict: string, findings: { state: string, words: string }[], members: Row[], rates: Rates | null }} View */
+/** @typedef {{ cluster: string, own: string, verdict: string, findings: { state: string, words: string }[], members: Row[], rates: Rates | null, terms?: Record<string, string> }} View */
 
 /** The milliseconds between two questions, and those after which the member counts as silent. */
 const [EVERY, PATIENCE] = [200, 1500];
@@ -28,8 +28,9 @@ function asMember({ name, roles, lag }) {
 }
 
 /** @param {View} view */
-function drawView({ cluster, own, verdict, findings, members: rows, rates }) {
-  const members = rows.map(asMember);
+function drawView({ cluster, own, verdict, findings, members: rows, rates, terms }) {
+  const term = (/** @type {string} */ word) => terms?.[word] ?? word;
+  const members = rows.map(asMember).map((member) => ({ ...member, note: term(member.note ?? '') }));
   const primary = members.findIndex(({ stance }) => stance === 'primary');
   const isBusy = Boolean(rates && rates.commands_per_second + rates.reads_per_second > 0);
   const isOutside = Boolean(own) && !rows.some(({ name }) => name === own);
@@ -43,9 +44,9 @@ function drawView({ cluster, own, verdict, findings, members: rows, rates }) {
     h('dl', {}, [['commands a second', whole(rates?.commands_per_second)], ['reads a second', whole(rates?.reads_per_second)],
       ['time of a commit', millis(rates?.commit_ms)]].map(([name, figure]) => h('div', {}, h('dt', {}, name), h('dd', {}, figure)))),
     h('table', {},
-      h('thead', {}, h('tr', {}, ['member', 'leader', 'acceptor', 'behind', 'last sync'].map((it) => h('th', { scope: 'col' }, it)))),
+      h('thead', {}, h('tr', {}, ['member', 'leader', 'acceptor', 'behind', 'last sync'].map((it) => h('th', { scope: 'col' }, term(it))))),
       h('tbody', {}, rows.map(({ name, roles, lag, sync_us: sync }) => h('tr', {}, h('th', { scope: 'row' }, name),
-        [roles.leader ?? '–', roles.acceptor ?? '–', whole(lag), millis(sync && sync / 1000)].map((cell) => h('td', {}, cell)))))));
+        [roles.leader ?? '–', roles.acceptor ?? '–', whole(lag), millis(sync && sync / 1000)].map((cell) => h('td', {}, term(cell))))))));
   update('findings', ...findings.map(({ state, words }) => h('li', { class: state }, words)),
     isOutside && h('li', {}, `${own} serves this page, and is no member of the cluster.`));
 }

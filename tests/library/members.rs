@@ -154,6 +154,9 @@ fn a_program_adds_and_removes_members_and_hears_of_it() {
     let led =
         events.find(|it| it.epoch == 2 && it.primary.as_ref().is_some_and(|name| name != "n1"));
     assert_eq!(led.unwrap().members, ["n2", "n3", "n4"]);
+    let outdated = StatusClient::new(&cluster.config).unwrap();
+    outdated.survey(Duration::from_secs(2)).unwrap();
+    assert!(outdated.later_config(&cluster.config).unwrap().member("n4").is_ok());
     cluster.members.drain(..2);
     ask(&cluster, &[(b"two", Some(b"one two"))]);
 }

@@ -164,7 +164,7 @@ fn a_member_that_has_lost_its_disk_or_has_an_older_copy_is_refused_by_the_others
     command.arg("--new");
     let alone = Member::spawn("n1", command, &log);
     let (_, line) = log.wait_for("does not take part yet: its journal is empty");
-    has(&line, &["n2/leader", "n3/acceptor", "can be named in `without`"]);
+    has(&line, &["n2/leader", "n3/acceptor", "can be named with --without"]);
     let _second = Member::start(&cluster, "n2", &log);
     log.wait_for("has run before with another journal (n2/");
     assert_eq!(alone.wait(), Some(4));

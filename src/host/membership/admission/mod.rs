@@ -603,7 +603,7 @@ impl Admission {
             format_args!(
                 "Those that are up may be slow, or may not reach {member}: if it has moved, restart them with the file \
                  that has its new address, which after a change of members must come from `synod member list --file`. \
-                 A member that will never answer can be named in `without`; read docs/recovery.md first"
+                 A member that will never answer can be named with --without; read docs/recovery.md first"
             ),
         );
         format!(
