@@ -5,6 +5,7 @@
 //! | `synod` | the store of a member with [peers](crate::peers::folder) |
 //! | `etcd` | the store of a member without peers |
 //! | `member` | the **guard**: a file where etcd needs a folder, so that etcd fails. A folder here is etcd's. |
+//! | `fixtures` | the certificate of [`--auto-tls`](crate::tls::self_signed) |
 //! | `synod.unfinished`, `synod.new` | a store that is being made, and a whole one that is about to replace the last |
 //! | `synod.old-N`, `etcd.old-N`, `member.old-N` | what has been replaced. Only the operator deletes it. |
 
@@ -118,7 +119,8 @@ impl DataDir {
         }
         DirBuilder::new().mode(0o700).create(&unfinished).map_err(cannot)?;
         let folder = Folder::at(unfinished.clone());
-        let filled = fill(&folder).and_then(|()| folder.copy_keys(&store_with_peers(&self.path)));
+        let filled = synod::with_temporary_folder(&unfinished, || fill(&folder))
+            .and_then(|()| folder.copy_keys(&store_with_peers(&self.path)));
         if let Err(why) = filled {
             let _ = fs::remove_dir_all(&unfinished);
             return Err(why);
@@ -180,7 +182,7 @@ impl DataDir {
 }
 
 /// Creates a folder with its missing parents. A power cut would otherwise take their names, and all data with them.
-fn create_durably(path: &Path) -> io::Result<()> {
+pub(crate) fn create_durably(path: &Path) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let Some(parent) = path.parent() else { return Ok(()) };
     if path.is_dir() {

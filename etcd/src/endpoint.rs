@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::front::{Front, Retention, workers};
-use crate::http::{Audience, STOP_TIME, Server};
+use crate::http::{Audience, Port, STOP_TIME, Server};
 use crate::listeners::{self, Listener};
 use crate::metrics::Metrics;
 use crate::options::Options;
@@ -28,6 +28,15 @@ pub struct Endpoint {
     peers: Option<(Arc<Peers>, Vec<Listener>)>,
     stopper: Stopper,
     started_at: SystemTime,
+}
+
+/// What the URLs of one option are for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Clients,
+    /// They take all but gRPC from those for clients.
+    Http,
+    Metrics,
 }
 
 /// Stops an endpoint, if it has been started.
@@ -93,8 +102,9 @@ impl Endpoint {
             Arc::new(Server::new(Arc::clone(&front), Audience::Clients { has_certified_users }));
         let monitors = Arc::new(Server::new(Arc::clone(&front), Audience::Monitors));
         let own_host = leader.to_string().rsplit_once(':').unwrap_or_default().0.to_owned();
-        let mut urls = self.listen(&clients, &self.options.urls(), &own_host, &is_open)?;
-        self.listen(&monitors, &self.options.listen_metrics_urls, &own_host, &is_open)?;
+        let mut urls = self.listen(&clients, Purpose::Clients, &own_host, &is_open)?;
+        self.listen(&clients, Purpose::Http, &own_host, &is_open)?;
+        self.listen(&monitors, Purpose::Metrics, &own_host, &is_open)?;
         if let Some(tls) = self.tls {
             runtime.spawn(tls.report(member.reporter(), "certificates"));
         }
@@ -122,17 +132,23 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Lets a server listen at these URLs, and returns those at which it can be reached. No client can connect to
+    /// Lets a server listen at the URLs for a purpose, and returns those at which it can be reached. No client can connect to
     /// 0.0.0.0, so that becomes `own_host`, at which the other members reach this one.
     fn listen(
         &self,
         server: &Arc<Server>,
-        urls: &[ListenUrl],
+        purpose: Purpose,
         own_host: &str,
         is_open: &watch::Receiver<bool>,
     ) -> Result<Vec<ListenUrl>, Error> {
         let is_for_clients = server.audience.is_clients();
-        let option = if is_for_clients { "--listen-client-urls" } else { "--listen-metrics-urls" };
+        let (option, urls) = match purpose {
+            Purpose::Clients => ("--listen-client-urls", self.options.urls()),
+            Purpose::Http => {
+                ("--listen-client-http-urls", self.options.listen_client_http_urls.clone())
+            }
+            Purpose::Metrics => ("--listen-metrics-urls", self.options.listen_metrics_urls.clone()),
+        };
         let mut reachable = Vec::new();
         let over_tcp: Vec<&Url> = urls.iter().filter_map(ListenUrl::as_tcp).collect();
         for Listener { url, address, sockets } in listeners::open(&over_tcp, option)? {
@@ -140,7 +156,7 @@ impl Endpoint {
                 .into_iter()
                 .map(|socket| tokio::net::TcpListener::from_std(socket).map(Listening::Tcp));
             let sockets = sockets.collect::<Result<_, _>>()?;
-            self.serve(server, &ListenUrl::Tcp(url.clone()), sockets, is_open);
+            self.serve(server, purpose, &ListenUrl::Tcp(url.clone()), sockets, is_open);
             if is_for_clients && !address.ip().is_loopback() && !url.is_tls {
                 tracing::warn!(
                     "{url} has no TLS: passwords travel in the clear, and without users, whoever can reach it can read \
@@ -150,11 +166,13 @@ impl Endpoint {
             let host = if address.ip().is_unspecified() { own_host.to_owned() } else { url.host };
             reachable.push(ListenUrl::Tcp(Url { host, ..url }));
         }
-        for url in urls {
-            if let ListenUrl::Unix { path, .. } = url {
+        for url in &urls {
+            if let ListenUrl::Unix { path, .. } = url
+                && !reachable.contains(url)
+            {
                 let socket = Listening::at_path(path.as_ref());
                 let socket = socket.map_err(|why| listeners::cannot_listen(url, &why, option))?;
-                self.serve(server, url, vec![socket], is_open);
+                self.serve(server, purpose, url, vec![socket], is_open);
                 reachable.push(url.clone());
             }
         }
@@ -165,21 +183,28 @@ impl Endpoint {
     fn serve(
         &self,
         server: &Arc<Server>,
+        purpose: Purpose,
         url: &ListenUrl,
         sockets: Vec<Listening>,
         is_open: &watch::Receiver<bool>,
     ) {
-        let tls = if url.is_tls() { self.tls.clone() } else { None };
-        if server.audience == Audience::Monitors {
+        let mut port = Port::new(self.tls.clone().filter(|_| url.is_tls()));
+        if purpose == Purpose::Metrics {
             tracing::info!("serves metrics and probes at {url}");
         } else {
             tracing::info!("serves etcd's API at {url}");
-            for warning in tls.iter().flat_map(|tls| tls.warnings()) {
+            for warning in port.tls.iter().flat_map(|tls| tls.warnings()) {
                 tracing::warn!("{url}: {warning}");
             }
+            port.serves_grpc = purpose == Purpose::Clients;
+            port.serves_http =
+                purpose == Purpose::Http || self.options.listen_client_http_urls.is_empty();
+            port.serves_json = self.options.enable_grpc_gateway;
+            port.hosts.clone_from(&self.options.host_whitelist);
         }
+        let port = Arc::new(port);
         for socket in sockets {
-            let listen = Arc::clone(server).listen(socket, tls.clone());
+            let listen = Arc::clone(server).listen(socket, Arc::clone(&port));
             let mut is_open = is_open.clone();
             tokio::spawn(async move {
                 if is_open.wait_for(|is_open| *is_open).await.is_ok() {
@@ -201,7 +226,7 @@ fn serve_peers(
     let tls = peers.certificates.as_ref().map(|certificates| Arc::clone(&certificates.acceptor));
     for socket in listeners.into_iter().flat_map(|listener| listener.sockets) {
         let socket = Listening::Tcp(tokio::net::TcpListener::from_std(socket)?);
-        tokio::spawn(Arc::clone(&server).listen(socket, tls.clone()));
+        tokio::spawn(Arc::clone(&server).listen(socket, Arc::new(Port::new(tls.clone()))));
     }
     if let Some(tls) = tls {
         tokio::spawn(tls.report(member.reporter(), "peer_certificates"));

@@ -5,8 +5,10 @@
 //! At the start, [`settings`] turns flags and variables into [`options`], [`peers`] founds or joins a cluster, and
 //! [`endpoint`] starts the threads.
 //! [`database`] converts between the store and etcd's snapshots, and [`metrics`] has the page for Prometheus.
+//! [`check`] tries the settings and a snapshot before the switch from etcd.
 
 pub mod api;
+pub mod check;
 pub mod client;
 pub mod data_dir;
 pub mod database;
@@ -15,6 +17,7 @@ pub mod front;
 pub mod http;
 pub mod import;
 pub mod listeners;
+pub mod log_outputs;
 pub mod manual;
 pub mod metrics;
 pub mod options;

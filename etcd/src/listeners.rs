@@ -28,6 +28,9 @@ pub fn open(urls: &[&Url], option: &str) -> Result<Vec<Listener>, String> {
         urls.iter().copied().partition(|url| is_localhost(url));
     let mut listeners: Vec<Listener> = Vec::new();
     for url in others.into_iter().chain(localhost) {
+        if listeners.iter().any(|earlier| earlier.url == *url) {
+            continue;
+        }
         let listener =
             open_first(url, &listeners).map_err(|why| cannot_listen(url, &why, option))?;
         listeners.push(listener);

@@ -1,4 +1,4 @@
-//! The command line. It has synod's commands with etcd's store as the state machine, and adds `import` and `manpages`.
+//! The command line. It has synod's commands with etcd's store as the state machine, and adds `check`, `import` and `manpages`.
 //! Without a command, it starts as etcd does.
 
 use std::ffi::OsString;
@@ -12,14 +12,19 @@ use std::{env, fs, io};
 use clap::{Args, CommandFactory, FromArgMatches, Parser};
 use synod::cli::Application;
 use synod::{AnyStateMachine, ClusterConfig, Member};
+use synod_etcd::check::Check;
 use synod_etcd::data_dir::{DataDir, InUse, config_of_one};
 use synod_etcd::endpoint::Endpoint;
+use synod_etcd::log_outputs::LogOutputs;
 use synod_etcd::options::Options;
 use synod_etcd::peers::Peers;
 use synod_etcd::peers::folder::{Folder, MemberName};
 use synod_etcd::peers::options::PeerOptions;
 use synod_etcd::peers::places::Places;
-use synod_etcd::settings::{DEFAULT_DATA_DIR, Mode, Settings, go, peer_options_of_tool};
+use synod_etcd::settings::{
+    DEFAULT_DATA_DIR, Mode, Settings, advertised_version, go, peer_options_of_tool,
+    without_flags_of_etcd,
+};
 use synod_etcd::store::Machine;
 use synod_etcd::tls::peers::PeerCertificates;
 use synod_etcd::url::{ListenUrl, Url};
@@ -36,7 +41,7 @@ const COMMANDS: [&str; 8] =
     ["init", "status", "member", "auth", "snapshot", "recover", "inspect", "log"];
 
 const NEEDS_CERTIFICATES: &str = "the members ask for a certificate: add the member's --peer-cert-file, \
-                                  --peer-key-file and --peer-trusted-ca-file";
+                                  --peer-key-file and --peer-trusted-ca-file, or its --config-file";
 
 /// A store with etcd's v3 API. Without a command, it starts as etcd does.
 #[derive(Parser)]
@@ -44,17 +49,16 @@ const NEEDS_CERTIFICATES: &str = "the members ask for a certificate: add the mem
 #[command(after_help = "--config-file FILE reads etcd's options from YAML.
 
 Commands, each with its own --help:
-  init      Create a cluster of several members, also --from a snapshot of etcd
-  node      Run one of them; it takes the options for clients too
-  import    Copy the keys of a running etcd
+  check     Say what would go wrong in the switch from etcd, while that still runs
+  status, member, snapshot, inspect, log     as those of synod, with --config DATA-DIR/synod/cluster.toml
+  init, node, auth, recover                  the same, for a cluster with synod's own file
+  import    Copy the keys of a running etcd into such a cluster
   manpages  Write the manual page, which lists etcd's options
-  status, member, auth, snapshot, recover, inspect, log     as those of synod
 
 Examples:
   synod-etcd
   synod-etcd --name a --listen-peer-urls http://10.0.0.1:2380 --initial-cluster a=http://10.0.0.1:2380,b=http://...
-  synod-etcd init three
-  synod-etcd node n2 --config three/cluster.toml --listen-client-urls http://127.0.0.1:22379")]
+  synod-etcd check --from store.db --config-file etcd.yml")]
 struct Alone {
     /// Where the member keeps its data; with --name or peer URLs, the default is NAME.etcd. The variable is ETCD_DATA_DIR
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA_DIR)]
@@ -64,12 +68,19 @@ struct Alone {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = go::boolean)]
     force_new_cluster: Option<bool>,
+    /// Start without this member, which will never answer: one of --initial-cluster that has never run. Repeat the option
+    /// for several
+    #[arg(long, value_name = "NAME")]
+    without: Vec<String>,
     /// off, error, warn, info, debug or trace. Also --log-level, SYNOD_LOG or ETCD_LOG_LEVEL. The default is info
     #[arg(long, value_name = "LEVEL")]
     log: Option<OsString>,
     /// The format of the log. The variable is ETCD_LOG_FORMAT
     #[arg(long, value_name = "FORMAT", value_parser = ["text", "json"])]
     log_format: Option<String>,
+    /// Where the log goes, separated by commas: stderr, stdout or files. The variable is ETCD_LOG_OUTPUTS
+    #[arg(long = "log-outputs", value_name = "OUTPUTS")]
+    _log_outputs: Option<String>,
     /// Serve synod's page and metrics at this address; a port alone is on 127.0.0.1. Or basic or extensive, as for etcd
     #[arg(long, value_name = "ADDRESS")]
     metrics: Option<OsString>,
@@ -131,9 +142,14 @@ fn parse<T: Args + FromArgMatches>(
 }
 
 fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
-    let application =
-        |machine| Application::new(NAME, machine).tolerant_timing().foreign_backups(read_snapshot);
+    let application = |machine| {
+        Application::new(NAME, machine)
+            .tolerant_timing()
+            .terms_of_raft()
+            .foreign_backups(read_snapshot)
+    };
     let prepared = match arguments.get(1).and_then(|command| command.to_str()) {
+        Some("check") => return run_check(arguments.split_off(2)),
         Some("import") => return run_import(arguments.split_off(2)),
         Some("manpages") => return write_manual(arguments.split_off(2)),
         Some("node") if has_any(&arguments, &["--help", "-h"]) => {
@@ -148,14 +164,20 @@ fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
         Some(command) if COMMANDS.contains(&command) => {
             return run_tool(application(Machine::on_disk()), arguments);
         }
+        _ if has_any(&arguments, &["--version", "-version", "-V"]) => {
+            return print_version(arguments.split_off(1));
+        }
         _ => prepare_without_command(arguments.into_iter().skip(1).collect()),
     };
-    let Prepared { settings, endpoint, peers, for_node, data_dir: _locked } =
-        prepared.map_err(|why| {
+    let Prepared { settings, endpoint, log_outputs, peers, for_node, data_dir: _locked } = prepared
+        .map_err(|why| {
             let code = if why.is::<InUse>() { EXIT_NOT_NOW } else { EXIT_USAGE };
             Failure::new(code, why)
         })?;
-    let application = application(Machine::of_member(stop_for_store));
+    let mut application = application(Machine::of_member(stop_for_store));
+    if let Some(outputs) = log_outputs {
+        application = application.log_to(outputs);
+    }
     let application = match peers {
         Some(peers) => with_peers(application, &peers),
         None => application,
@@ -173,7 +195,7 @@ fn stop_for_store(why: &str) {
     // The thread that writes the log would not get to it.
     complain(&format!(
         "{why}. If the disk is full, make room and start the member again. If the file is damaged, remove the folder \
-         `machine` above it: the member then fetches the store from another. See \"A damaged store\" in docs/etcd.md"
+         `machine` above it: the member then fetches the store from another. See \"A damaged store\" in docs/etcd/recover.md"
     ));
     std::process::exit(EXIT_NOT_NOW.into());
 }
@@ -221,7 +243,8 @@ fn run_tool(application: Application, arguments: Vec<OsString>) -> Result<ExitCo
     let urls = saved.own_urls.iter().chain(&saved.urls_of_others).flat_map(|url| url.parse());
     let urls: Vec<Url> = urls.collect();
     let is_tls = urls.iter().any(|url| url.is_tls);
-    let Some(files) = options.tls.files().filter(|_| is_tls) else {
+    let files = if is_tls { options.tls.files() } else { Ok(None) };
+    let Some(files) = files.map_err(|why| usage(why.into()))? else {
         if folder.has_own_key() && !folder.has_keys() {
             let keys =
                 folder.load_own_key(&Places(saved.places)).map_err(|why| usage(why.into()))?;
@@ -252,6 +275,28 @@ fn has_any(arguments: &[OsString], flags: &[&str]) -> bool {
     arguments.iter().any(|argument| flags.iter().any(|flag| argument == flag))
 }
 
+/// Installers look for etcd's first line.
+fn print_version(arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
+    let version = advertised_version(arguments, env::vars_os())
+        .map_err(|why| Failure::new(EXIT_USAGE, why))?;
+    let own = env!("CARGO_PKG_VERSION");
+    writeln!(
+        io::stdout(),
+        "etcd Version: {version}\n{NAME} {own}, which serves the API of that version"
+    )
+    .map_err(|why| Failure::new(EXIT_OUTPUT, why))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn run_check(arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
+    let own =
+        without_flags_of_etcd(arguments.clone()).map_err(|why| Failure::new(EXIT_USAGE, why))?;
+    let check: Check = parse("synod-etcd check", own);
+    let report = check.run(arguments, complain);
+    check.print(&report, &mut io::stdout()).map_err(|why| Failure::new(EXIT_OUTPUT, why))?;
+    Ok(if report.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
 fn run_import(arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
     for warning in synod::cli::misspelt_variables() {
         complain(&warning);
@@ -279,6 +324,7 @@ fn write_manual(arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
 struct Prepared {
     settings: Settings,
     endpoint: Endpoint,
+    log_outputs: Option<LogOutputs>,
     peers: Option<Arc<Peers>>,
     /// `None` under `node`.
     data_dir: Option<DataDir>,
@@ -291,11 +337,16 @@ fn prepare_node(arguments: Vec<OsString>) -> Result<Prepared, Error> {
     let endpoint = checked_endpoint(settings.options()?, &settings)?;
     Ok(Prepared {
         for_node: settings.others.clone(),
+        log_outputs: open_log(&settings)?,
         settings,
         endpoint,
         peers: None,
         data_dir: None,
     })
+}
+
+fn open_log(settings: &Settings) -> Result<Option<LogOutputs>, String> {
+    settings.log_outputs.as_deref().map(LogOutputs::open).transpose()
 }
 
 /// Checks the options for clients. After an error it prints the warnings, which would otherwise wait for the member's
@@ -317,7 +368,7 @@ fn command_alone() -> clap::Command {
 }
 
 fn prepare_without_command(arguments: Vec<OsString>) -> Result<Prepared, Error> {
-    if has_any(&arguments, &["--help", "-h"]) {
+    if has_any(&arguments, &["--help", "-help", "-h"]) {
         // This comes before the settings are read, so that a wrong one does not hide the help.
         let rest = command_alone().get_after_help().cloned().unwrap_or_default();
         command_alone()
@@ -325,22 +376,23 @@ fn prepare_without_command(arguments: Vec<OsString>) -> Result<Prepared, Error> 
             .mut_args(|argument| argument.hide_env_values(true))
             .try_get_matches_from(["--help"])?;
     }
-    if has_any(&arguments, &["--version", "-version", "-V"]) {
-        Alone::try_parse_from(["--version"])?;
-    }
     let mut settings = Settings::read(None, arguments, env::vars_os())?;
     let command = command_alone().mut_args(|argument| argument.env(None));
     let alone = Alone::from_arg_matches(&command.try_get_matches_from(&settings.others)?)?;
-    let options = settings.options()?;
+    let mut options = settings.options()?;
     let port = options.urls().iter().find_map(ListenUrl::as_tcp).map_or(0, |url| url.port);
+    let of_peers = (settings.mode == Mode::Peer).then(|| settings.peer_options()).transpose()?;
+    let (path, restored) = match &of_peers {
+        Some(options) => settings.check_peer(&options.name)?,
+        None => settings.check_alone(&alone.data_dir).map(|()| (alone.data_dir, None))?,
+    };
+    options.create_certificate(&path)?;
     let mut endpoint = checked_endpoint(options, &settings)?;
+    let data_dir = DataDir::open(&path)?;
+    let log_outputs = open_log(&settings)?;
     let is_forced = alone.force_new_cluster == Some(true);
     let mut peers = None;
-    let data_dir;
-    let mut for_node = if settings.mode == Mode::Peer {
-        let options = settings.peer_options()?;
-        let (path, restored) = settings.check_peer(&options.name)?;
-        data_dir = DataDir::open(&path)?;
+    let mut for_node = if let Some(options) = of_peers {
         let member =
             peers::start::prepare(&options, &data_dir, restored.as_ref(), is_forced, complain)?;
         settings.add_warnings(member.warnings);
@@ -349,8 +401,6 @@ fn prepare_without_command(arguments: Vec<OsString>) -> Result<Prepared, Error> 
         peers = Some(shared);
         member.for_node
     } else {
-        settings.check_alone(&alone.data_dir)?;
-        data_dir = DataDir::open(&alone.data_dir)?;
         let config = create_once(data_dir.path(), port)?;
         if is_forced {
             check_is_alone(&config)?;
@@ -358,6 +408,9 @@ fn prepare_without_command(arguments: Vec<OsString>) -> Result<Prepared, Error> 
         data_dir.guard()?;
         vec![LONE_MEMBER.into(), "--config".into(), config.into()]
     };
+    for name in &alone.without {
+        for_node.push(format!("--without={}", peers::founder_name(name)).into());
+    }
     let log_format = alone.log_format.map(OsString::from);
     let passed_on =
         [("--log", alone.log), ("--log-format", log_format), ("--metrics", alone.metrics)];
@@ -366,7 +419,7 @@ fn prepare_without_command(arguments: Vec<OsString>) -> Result<Prepared, Error> 
             for_node.extend([flag.into(), value]);
         }
     }
-    Ok(Prepared { settings, endpoint, peers, data_dir: Some(data_dir), for_node })
+    Ok(Prepared { settings, endpoint, log_outputs, peers, data_dir: Some(data_dir), for_node })
 }
 
 /// Fails if `synod-etcd member add` has given others to the cluster of one, whose data would still be served.

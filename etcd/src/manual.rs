@@ -30,7 +30,12 @@ pub fn write(command: clap::Command, folder: &Path) -> io::Result<()> {
     more.text([roman("A value that asks for what synod-etcd does anyway is accepted.")]);
     for group in TABLE {
         let treatment = match group.rule {
-            Rule::Obey | Rule::LogLevel | Rule::LogFormat | Rule::Metrics | Rule::ConfigFile => {
+            Rule::Obey
+            | Rule::LogLevel
+            | Rule::LogFormat
+            | Rule::LogOutputs
+            | Rule::Metrics
+            | Rule::ConfigFile => {
                 continue;
             }
             Rule::Peer | Rule::Name | Rule::InitialCluster | Rule::ClusterState => {
@@ -50,7 +55,7 @@ pub fn write(command: clap::Command, folder: &Path) -> io::Result<()> {
         more.text([roman(format!("{treatment}: {}.", group.reason.replace('`', "")))]);
     }
     more.control("SH", ["SEE ALSO"]);
-    more.text([roman("synod(1), synod-node(1), and /usr/share/doc/synod/docs/etcd.md")]);
+    more.text([roman("synod(1), synod-node(1), and /usr/share/doc/synod/docs/etcd/README.md")]);
     page.write_all(more.to_roff().as_bytes())?;
     std::fs::create_dir_all(folder)?;
     std::fs::write(folder.join("synod-etcd.1"), page)

@@ -3,16 +3,16 @@
 //! Each needs a row in [the table](crate::settings::table), through which its flag and its variable get here.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use clap::{Args, ValueEnum, value_parser};
+use clap::{Args, ValueEnum};
 
 use crate::front::Retention;
 use crate::settings::go;
-use crate::tls;
 use crate::url::{ListenUrl, Url};
+use crate::{Error, tls};
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Options for clients")]
@@ -20,6 +20,9 @@ pub struct Options {
     /// Where to listen, separated by commas, also at unix://PATH. The default is http://127.0.0.1:2379, with --cert-file https
     #[arg(long, value_name = "URLS", env = "ETCD_LISTEN_CLIENT_URLS", value_delimiter = ',')]
     pub listen_client_urls: Vec<ListenUrl>,
+    /// Where to serve JSON, metrics and probes. The URLs above then have only gRPC
+    #[arg(long, value_name = "URLS", env = "ETCD_LISTEN_CLIENT_HTTP_URLS", value_delimiter = ',')]
+    pub listen_client_http_urls: Vec<ListenUrl>,
     /// Where clients reach this member, for the list of members. The default is where it listens
     #[arg(long, value_name = "URLS", env = "ETCD_ADVERTISE_CLIENT_URLS", value_delimiter = ',')]
     pub advertise_client_urls: Vec<ListenUrl>,
@@ -32,18 +35,40 @@ pub struct Options {
     /// The private key of this certificate. For the keys of the cluster, set SYNOD_KEY_FILE
     #[arg(long, value_name = "FILE", env = "ETCD_KEY_FILE")]
     key_file: Option<PathBuf>,
+    /// Without these two files, sign a certificate, and keep it in the folder `fixtures` of --data-dir
+    #[arg(long, value_name = "BOOL", env = "ETCD_AUTO_TLS", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", value_parser = go::boolean)]
+    auto_tls: Option<bool>,
+    /// How long that certificate lasts
+    #[arg(long, value_name = "YEARS", env = "ETCD_SELF_SIGNED_CERT_VALIDITY", default_value_t = 1)]
+    #[arg(value_parser = go::integer::<u64>)]
+    self_signed_cert_validity: u64,
     /// Serve only clients with a certificate that this authority has signed
-    #[arg(long, value_name = "FILE", env = "ETCD_TRUSTED_CA_FILE", requires = "cert_file")]
+    #[arg(long, value_name = "FILE", env = "ETCD_TRUSTED_CA_FILE")]
     trusted_ca_file: Option<PathBuf>,
-    /// Take the common name of a client's certificate for its user. It needs --trusted-ca-file
+    /// Take the common name of a client's certificate for its user. Without --trusted-ca-file, the authorities are those of the system
     #[arg(long, value_name = "BOOL", env = "ETCD_CLIENT_CERT_AUTH", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = go::boolean)]
     client_cert_auth: Option<bool>,
     /// The list of revoked certificates of clients
-    #[arg(long, value_name = "FILE", env = "ETCD_CLIENT_CRL_FILE", requires = "trusted_ca_file")]
+    #[arg(long, value_name = "FILE", env = "ETCD_CLIENT_CRL_FILE")]
     client_crl_file: Option<PathBuf>,
     #[command(flatten)]
     policy: tls::Policy,
+    /// The hosts that a request of HTTP without TLS may name, separated by commas
+    #[arg(
+        long,
+        value_name = "HOSTS",
+        env = "ETCD_HOST_WHITELIST",
+        value_delimiter = ',',
+        default_value = "*"
+    )]
+    pub host_whitelist: Vec<String>,
+    /// Serve the calls in JSON too
+    #[arg(long, value_name = "BOOL", env = "ETCD_ENABLE_GRPC_GATEWAY", num_args = 0..=1, require_equals = true)]
+    #[arg(default_value = "true", default_missing_value = "true", value_parser = go::boolean)]
+    #[arg(action = clap::ArgAction::Set)]
+    pub enable_grpc_gateway: bool,
     /// Whether the retention is a time, or a number of revisions
     #[arg(
         long,
@@ -73,25 +98,36 @@ pub struct Limits {
         value_name = "BYTES",
         env = "ETCD_QUOTA_BACKEND_BYTES",
         default_value_t = 0,
-        allow_negative_numbers = true
+        allow_negative_numbers = true,
+        value_parser = go::integer::<i64>
     )]
     quota_backend_bytes: i64,
-    /// The size of the largest write
+    /// The size of the largest write, up to 10 MiB
     #[arg(long, value_name = "BYTES", env = "ETCD_MAX_REQUEST_BYTES", default_value_t = 3 << 19)]
-    #[arg(value_parser = value_parser!(u32).range(1024..=synod::LARGEST_COMMAND as i64))]
-    pub max_request_bytes: u32,
+    #[arg(value_parser = go::count)]
+    max_request_bytes: u32,
     /// The size of the largest response, and of all large ones that are not read yet. By default, one response may be as
     /// large as the quota, and several share 256 MiB
     #[arg(long, value_name = "BYTES", env = "ETCD_MAX_RESPONSE_BYTES")]
-    #[arg(value_parser = value_parser!(u32).range(8 << 20..=i64::from(i32::MAX)))]
+    #[arg(value_parser = response_bytes)]
     max_response_bytes: Option<u32>,
     /// The most comparisons of a transaction, and the most operations of each branch
-    #[arg(long, value_name = "COUNT", env = "ETCD_MAX_TXN_OPS", default_value_t = 128, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "COUNT", env = "ETCD_MAX_TXN_OPS", default_value_t = 128)]
+    // A put is a transaction too.
+    #[arg(value_parser = |text: &str| go::count(text).map(|count| count.max(1)))]
     pub max_txn_ops: u32,
     /// The most streams of all connections together, and the most other calls
-    #[arg(long, value_name = "COUNT", env = "ETCD_MAX_CONCURRENT_STREAMS", default_value_t = 8192)]
-    #[arg(value_parser = value_parser!(u32).range(1..=1 << 20))]
+    #[arg(long, value_name = "COUNT", env = "ETCD_MAX_CONCURRENT_STREAMS", default_value_t = DEFAULT_STREAMS)]
+    #[arg(value_parser = streams)]
     pub max_concurrent_streams: u32,
+    /// The time between two pings to a client of HTTP/2. 0 means two hours
+    #[arg(long, value_name = "TIME", env = "ETCD_GRPC_KEEPALIVE_INTERVAL", default_value = "2m")]
+    #[arg(value_parser = |text: &str| ping_time(text, Duration::from_hours(2)))]
+    pub grpc_keepalive_interval: Duration,
+    /// The time that the client has to answer. On a slow link, much may be ahead of the answer
+    #[arg(long, value_name = "TIME", env = "ETCD_GRPC_KEEPALIVE_TIMEOUT", default_value = "2m")]
+    #[arg(value_parser = |text: &str| ping_time(text, Duration::from_mins(2)))]
+    pub grpc_keepalive_timeout: Duration,
     /// The time between notices of progress, for quiet watchers that want them. It is at least 100ms
     #[arg(long, value_name = "TIME", env = "ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL", default_value = "10m", value_parser = period)]
     pub watch_progress_notify_interval: Duration,
@@ -103,9 +139,11 @@ pub struct Limits {
     auth_token: AuthToken,
     /// How long the token of a login lasts after its last use. 0 means 300
     #[arg(long, value_name = "SECONDS", env = "ETCD_AUTH_TOKEN_TTL", default_value_t = DEFAULT_TOKEN_TTL)]
+    #[arg(value_parser = go::count)]
     auth_token_ttl: u32,
     /// The cost of hashing a new password, from 4 to 31. Each step doubles the time of a login
     #[arg(long, value_name = "COST", env = "ETCD_BCRYPT_COST", default_value_t = DEFAULT_BCRYPT_COST)]
+    #[arg(value_parser = go::count)]
     bcrypt_cost: u32,
     /// True for `--metrics extensive`. clap does not see that flag, which synod has too.
     #[arg(skip)]
@@ -118,8 +156,36 @@ const DEFAULT_TOKEN_TTL: u32 = 300;
 const MIN_TOKEN_TTL: Duration = Duration::from_secs(1);
 const MAX_TOKEN_TTL: Duration = Duration::from_secs(u32::MAX as u64);
 const DEFAULT_BCRYPT_COST: u32 = 10;
+const DEFAULT_STREAMS: u32 = 8192;
+const MAX_STREAMS: u32 = 1 << 20;
+/// A member's own commands must fit.
+const MIN_REQUEST_BYTES: usize = 1024;
+
+/// Parses `--max-concurrent-streams`. The largest number is etcd's default, and zero means the same there.
+fn streams(text: &str) -> Result<u32, &'static str> {
+    Ok(match go::count(text)? {
+        0 | u32::MAX => DEFAULT_STREAMS,
+        count => count.min(MAX_STREAMS),
+    })
+}
+
+fn response_bytes(text: &str) -> Result<u32, &'static str> {
+    let bytes = go::integer::<i32>(text).ok().filter(|bytes| *bytes >= 8 << 20);
+    bytes.map(i32::cast_unsigned).ok_or("take 8388608 to 2147483647 bytes")
+}
+
+fn ping_time(text: &str, for_zero: Duration) -> Result<Duration, &'static str> {
+    Ok(match go::duration(text)? {
+        Duration::ZERO => for_zero,
+        time => time.clamp(Duration::from_secs(1), MAX_PERIOD),
+    })
+}
 
 impl Limits {
+    pub fn max_request_bytes(&self) -> usize {
+        (self.max_request_bytes as usize).clamp(MIN_REQUEST_BYTES, synod::LARGEST_COMMAND)
+    }
+
     /// Returns `None` if this member takes neither passwords nor tokens.
     pub fn token_ttl(&self) -> Option<Duration> {
         let seconds =
@@ -196,12 +262,14 @@ enum Mode {
 }
 
 const MIN_PERIOD: Duration = Duration::from_millis(100);
+/// A longer one might overflow the clock.
+const MAX_PERIOD: Duration = Duration::from_secs(1 << 32);
 
 /// Parses the interval of progress notifications. As at etcd, zero stands for the default.
 fn period(text: &str) -> Result<Duration, &'static str> {
     Ok(match go::duration(text)? {
         Duration::ZERO => Duration::from_secs(600),
-        period => period.clamp(MIN_PERIOD, Duration::from_secs(1 << 32)),
+        period => period.clamp(MIN_PERIOD, MAX_PERIOD),
     })
 }
 
@@ -213,6 +281,18 @@ impl Options {
             let idle = "--auto-compaction-mode has no effect without --auto-compaction-retention";
             warnings.push(idle.into());
         }
+        if matches!(self.auto_compaction_mode, Mode::Revision)
+            && self.auto_compaction_retention.ends_with(char::is_alphabetic)
+        {
+            let idle = "--auto-compaction-retention is a time, so the mode `revision` keeps a revision for each of its \
+                        nanoseconds, as at etcd. Take the mode `periodic`";
+            warnings.push(idle.into());
+        }
+        let bytes = self.limits.max_request_bytes();
+        if bytes != self.limits.max_request_bytes as usize {
+            warnings
+                .push(format!("--max-request-bytes is beyond its range, and counts as {bytes}"));
+        }
         if self.limits.bcrypt_cost() != self.limits.bcrypt_cost {
             warnings.push("--bcrypt-cost has no effect: take a number from 4 to 31".into());
         }
@@ -221,11 +301,44 @@ impl Options {
                         log, so they work at each member, also after a restart";
             warnings.push(idle.into());
         }
-        if self.trusted_ca_file.is_some() {
-            for url in self.urls().iter().filter(|url| !url.is_tls()) {
-                warnings
-                    .push(format!("--trusted-ca-file has no effect at {url}, which serves all"));
+        warnings.extend(self.warnings_of_tls());
+        warnings
+    }
+
+    fn warnings_of_tls(&self) -> Vec<String> {
+        let given = |options: &[(&'static str, bool)]| -> Vec<&'static str> {
+            options.iter().filter_map(|(name, is_given)| is_given.then_some(*name)).collect()
+        };
+        let demands = given(&[
+            ("--trusted-ca-file", self.trusted_ca_file.is_some()),
+            ("--client-cert-auth", self.has_certified_users()),
+        ]);
+        let mut warnings = Vec::new();
+        if let Some(option) = demands.first() {
+            let urls = self.urls().into_iter().chain(self.listen_client_http_urls.clone());
+            for url in urls.filter(|url| !url.is_tls()) {
+                warnings.push(format!("{option} has no effect at {url}, which serves all"));
             }
+        } else {
+            let revocation = given(&[("--client-crl-file", self.client_crl_file.is_some())]);
+            for option in revocation.into_iter().chain(self.policy.guards()) {
+                warnings.push(format!(
+                    "{option} has no effect: --trusted-ca-file would demand certificates"
+                ));
+            }
+        }
+        if self.has_https() && demands == ["--client-cert-auth"] {
+            let risk = "without --trusted-ca-file, each authority of the system can name any user, also root";
+            warnings.push(risk.into());
+        }
+        match (&self.cert_file, &self.key_file) {
+            _ if self.has_https() => {}
+            (Some(_), _) => warnings.push("--cert-file has no effect: no URL has https".into()),
+            (None, Some(_)) => warnings.push(
+                "--key-file has no effect: it is the key of --cert-file. For the keys of the cluster, set SYNOD_KEY_FILE"
+                    .into(),
+            ),
+            (None, None) => {}
         }
         warnings
     }
@@ -234,19 +347,21 @@ impl Options {
     pub fn retention(&self) -> Result<Option<Retention>, String> {
         let text = &self.auto_compaction_retention;
         let invalid = |why: &dyn fmt::Display| format!("--auto-compaction-retention {text}: {why}");
-        match (self.auto_compaction_mode, text.parse::<u32>()) {
-            (_, Ok(0)) => Ok(None),
-            (Mode::Revision, Ok(count)) => Ok(Some(Retention::Revisions(count.into()))),
-            (Mode::Revision, Err(_)) => Err(invalid(&"it is no number of revisions")),
-            (Mode::Periodic, Ok(hours)) => {
-                Ok(Some(Retention::Time(Duration::from_secs(3600) * hours)))
+        let time = || go::duration(text).map_err(|why| invalid(&why));
+        let retention = match (self.auto_compaction_mode, text.parse::<u64>()) {
+            (Mode::Revision, Ok(count)) => {
+                Retention::Revisions(count.try_into().unwrap_or(i64::MAX))
             }
-            (Mode::Periodic, Err(_)) => match go::duration(text) {
-                Ok(Duration::ZERO) => Ok(None),
-                Ok(time) => Ok(Some(Retention::Time(time))),
-                Err(why) => Err(invalid(&why)),
-            },
-        }
+            (Mode::Revision, Err(_)) => {
+                Retention::Revisions(time()?.as_nanos().try_into().unwrap_or(i64::MAX))
+            }
+            (Mode::Periodic, Ok(hours)) => {
+                Retention::Time(Duration::from_secs(hours.saturating_mul(3600)))
+            }
+            (Mode::Periodic, Err(_)) => Retention::Time(time()?),
+        };
+        Ok(Some(retention)
+            .filter(|it| !matches!(it, Retention::Revisions(0) | Retention::Time(Duration::ZERO))))
     }
 
     /// Returns true if the common name of a client's certificate identifies a user.
@@ -255,7 +370,34 @@ impl Options {
     }
 
     fn has_https(&self) -> bool {
-        self.urls().iter().chain(&self.listen_metrics_urls).any(ListenUrl::is_tls)
+        self.all_urls().any(|url| url.is_tls())
+    }
+
+    fn all_urls(&self) -> impl Iterator<Item = ListenUrl> {
+        let others = self.listen_client_http_urls.iter().chain(&self.listen_metrics_urls);
+        self.urls().into_iter().chain(others.cloned())
+    }
+
+    /// Returns true if `--auto-tls` is all that serves a URL with https.
+    pub fn needs_own_certificate(&self) -> bool {
+        self.auto_tls == Some(true)
+            && self.cert_file.is_none()
+            && self.key_file.is_none()
+            && self.has_https()
+    }
+
+    /// Obeys `--auto-tls`, with the files in this folder.
+    pub fn create_certificate(&mut self, data_dir: &Path) -> Result<(), Error> {
+        if self.needs_own_certificate() {
+            let hosts =
+                self.all_urls().filter_map(|url| Some(url.as_tcp()?.bare_host().to_owned()));
+            let years = self.self_signed_cert_validity.max(1);
+            let [cert, key] = tls::self_signed::create_once(data_dir, hosts.collect(), years)?;
+            // Their default depends on whether there is a certificate.
+            self.listen_client_urls = self.urls();
+            (self.cert_file, self.key_file) = (Some(cert), Some(key));
+        }
+        Ok(())
     }
 
     /// Returns the URLs at which to listen for clients.
@@ -269,28 +411,24 @@ impl Options {
         }
     }
 
-    /// Returns the files for TLS, or `None` if no URL has https. Fails if the options contradict each other.
-    pub fn tls(&self) -> Result<Option<tls::Files>, &'static str> {
-        if self.has_certified_users() && self.trusted_ca_file.is_none() {
-            return Err("--client-cert-auth needs --trusted-ca-file");
+    /// Returns the files for TLS, or `None` if no URL has https.
+    pub fn tls(&self) -> Result<Option<tls::Files>, String> {
+        if !self.has_https() {
+            return Ok(None);
         }
-        match (self.cert_file.clone(), self.key_file.clone(), self.has_https()) {
-            (None, None, false) => Ok(None),
-            (Some(cert), Some(key), true) => Ok(Some(tls::Files {
-                cert,
-                key,
-                trusted: self.trusted_ca_file.clone(),
-                revoked: self.client_crl_file.clone(),
-                policy: self.policy.clone(),
-            })),
-            (None, Some(_), false) => Err(
-                "--key-file is the key of --cert-file, as in etcd: for the keys of the cluster, set SYNOD_KEY_FILE",
-            ),
-            (Some(_), _, false) => Err(
-                "--cert-file would have no effect, because no URL of --listen-client-urls has https",
-            ),
-            (_, _, true) => Err("https needs --cert-file and --key-file"),
-        }
+        let (cert, key) = self
+            .cert_file
+            .clone()
+            .zip(self.key_file.clone())
+            .ok_or("https needs --cert-file and --key-file")?;
+        let trusted = match self.trusted_ca_file.clone() {
+            None if self.has_certified_users() => {
+                Some(tls::authorities_of_system("--trusted-ca-file")?)
+            }
+            named => named,
+        };
+        let revoked = self.client_crl_file.clone().filter(|_| trusted.is_some());
+        Ok(Some(tls::Files { cert, key, trusted, revoked, policy: self.policy.clone() }))
     }
 }
 

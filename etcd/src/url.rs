@@ -1,6 +1,7 @@
 //! The URLs in etcd's options.
 
 use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,10 +21,55 @@ impl Url {
         if self.is_tls { "https" } else { "http" }
     }
 
+    /// Parses a peer URL. QUIC has no sockets in the file system, and only a member without peers can do without. Such a
+    /// URL stands for any free port on this machine.
+    pub fn of_peer(text: &str) -> Result<Self, &'static str> {
+        Ok(match text.parse()? {
+            ListenUrl::Tcp(url) => url,
+            ListenUrl::Unix { is_tls, .. } => Url { is_tls, host: "localhost".into(), port: 0 },
+        })
+    }
+
     /// Returns the host and the port, if a member of synod can have them.
     pub fn address(&self) -> Option<synod::Address> {
-        let address: synod::Address = format!("{}:{}", self.host, self.port).parse().ok()?;
-        if address.ip().is_some_and(|ip| ip.is_unspecified()) { None } else { Some(address) }
+        format!("{}:{}", self.dialled().host, self.port).parse().ok().filter(|_| self.port != 0)
+    }
+
+    /// As at etcd, whoever dials 0.0.0.0 reaches its own machine.
+    fn dialled(&self) -> Url {
+        let host = match self.bare_host().parse() {
+            Ok(IpAddr::V4(Ipv4Addr::UNSPECIFIED)) => Ipv4Addr::LOCALHOST.to_string(),
+            Ok(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) => format!("[{}]", Ipv6Addr::LOCALHOST),
+            _ => self.host.clone(),
+        };
+        Url { host, ..*self }
+    }
+
+    fn addresses(&self) -> std::io::Result<Vec<SocketAddr>> {
+        Ok((self.bare_host(), self.port).to_socket_addrs()?.collect())
+    }
+
+    /// Returns an address of the host. It is one of IPv4, if there is any.
+    pub fn resolve(&self) -> Result<SocketAddr, String> {
+        let addresses = self.addresses().map_err(|why| format!("cannot look up {self}: {why}"))?;
+        addresses
+            .into_iter()
+            .min_by_key(SocketAddr::is_ipv6)
+            .ok_or(format!("{self} has no address"))
+    }
+
+    /// Returns the address that a caller reaches.
+    pub fn look_up(&self) -> Result<SocketAddr, String> {
+        self.dialled().resolve()
+    }
+
+    /// Returns true if both lead to the same socket. Unless they are equal, it looks up their hosts.
+    pub fn leads_to_same(&self, other: &Url) -> bool {
+        let share_address = || {
+            let [own, others] = [self, other].map(|url| url.addresses().unwrap_or_default());
+            own.iter().any(|address| others.contains(address))
+        };
+        self == other || (self.is_tls == other.is_tls && self.port == other.port && share_address())
     }
 }
 

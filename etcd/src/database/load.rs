@@ -4,15 +4,17 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
+use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use prost::Message as _;
-use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use synod::AnyStateMachine;
 
 use self::LoadError::Damaged;
 use super::bolt::{Reader, starts_like_database};
+use super::restored::add_member;
 use super::*;
 use crate::Error;
 use crate::api::{KeyValue, Status, default};
+use crate::peers::options::InitialCluster;
 use crate::store::auth::Auth;
 use crate::store::{MAX_REVISION, Machine, Role, Store, User};
 use crate::throttle::Progress;
@@ -27,6 +29,8 @@ pub enum LoadError {
     Damaged(&'static str),
     /// The user or role with this name is beyond a limit.
     Refused(String, Status),
+    /// etcd takes any bytes for the name of a user or a role.
+    NotText(&'static str, Vec<u8>),
 }
 
 impl std::fmt::Display for LoadError {
@@ -39,6 +43,11 @@ impl std::fmt::Display for LoadError {
             ),
             Damaged(how) => write!(f, "this snapshot of etcd is damaged: {how}"),
             LoadError::Refused(name, why) => write!(f, "{name:.100?} does not fit ({why})"),
+            LoadError::NotText(kind, name) => write!(
+                f,
+                "the name of the {kind} '{:.200}' is not UTF-8. Replace it at etcd by one that is, and take another snapshot",
+                name.escape_ascii().to_string()
+            ),
         }
     }
 }
@@ -76,22 +85,34 @@ pub(super) fn machine_with(
 ) -> Result<AnyStateMachine, Error> {
     let machine = AnyStateMachine::on_disk(move |folder| {
         let mut store = Store::open(folder)?;
-        store
-            .attempt(&fill)
-            .map_err(|why| format!("{why}. TMPDIR names the folder for this copy"))??;
+        store.attempt(&fill)??;
         Machine::new(store)
     });
     machine.view_as::<Store>()?;
     Ok(machine)
 }
 
+/// Returns the members that have started in the cluster of a snapshot, or `None` if it names none.
+pub fn members(path: &Path) -> Option<InitialCluster> {
+    let mut members = InitialCluster::default();
+    let read = open_unchecked(path).ok()?.read_bucket(MEMBERS, |_, json| {
+        add_member(&mut members, json);
+        Ok(())
+    });
+    (read.is_ok() && !members.0.is_empty()).then_some(members)
+}
+
+fn open_unchecked(path: &Path) -> Result<Reader<File>, LoadError> {
+    let file = File::open(path)?;
+    let length = file.metadata()?.len();
+    Reader::open(file, length - length % SECTOR)
+}
+
 /// Returns true if this snapshot, or the database that was restored from it, was taken without a quorum.
 pub fn may_be_stale(path: &Path) -> bool {
     let mut is_marked = false;
     let mut read = || -> Result<bool, LoadError> {
-        let file = File::open(path)?;
-        let length = file.metadata()?.len();
-        Reader::open(file, length - length % SECTOR)?.read_bucket(META, |key, _| {
+        open_unchecked(path)?.read_bucket(META, |key, _| {
             is_marked |= key == MAY_BE_STALE;
             Ok(())
         })
@@ -211,6 +232,11 @@ fn decode_version(position: Position, value: &[u8]) -> Result<KeyValue, LoadErro
 }
 
 fn load_auth(reader: &mut Reader<impl Read + Seek>) -> Result<Auth, LoadError> {
+    for (bucket, kind) in [(USERS, "user"), (ROLES, "role")] {
+        reader.read_bucket(bucket, |name, _| {
+            str::from_utf8(name).map(drop).map_err(|_| LoadError::NotText(kind, name.to_vec()))
+        })?;
+    }
     let mut auth = Auth::default();
     reader.read_bucket(USERS, |_, value| {
         let user = User { password_revision: 0, ..User::decode(value)? };

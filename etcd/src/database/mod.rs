@@ -9,14 +9,14 @@
 //! | `authUsers`, `authRoles` | the name | the user or the role |
 //! | `auth` | | whether users are enabled, and the number of their changes |
 //! | `meta` | | the compacted revision, the position in the log, and synod-etcd's mark if no quorum has confirmed the state |
-//! | `alarm`, `cluster`, `members`, `members_removed` | | They describe the old cluster, so they are written empty, and not read. |
+//! | `alarm`, `cluster`, `members`, `members_removed` | | They describe the old cluster, so they are written empty, and not imported. |
 
 mod bolt;
 mod load;
 pub mod restored;
 mod save;
 
-pub use self::load::{LoadError, Tell, load, load_file, may_be_stale};
+pub use self::load::{LoadError, Tell, load, load_file, may_be_stale, members};
 pub use self::save::{Origin, save};
 use crate::api::messages;
 
@@ -24,6 +24,8 @@ const KEYS: &str = "key";
 const LEASES: &str = "lease";
 const USERS: &str = "authUsers";
 const ROLES: &str = "authRoles";
+
+const MEMBERS: &str = "members";
 
 const AUTH: &str = "auth";
 const AUTH_ENABLED: &[u8] = b"authEnabled";

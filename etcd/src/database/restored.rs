@@ -15,6 +15,7 @@ use synod::AnyStateMachine;
 use super::load::{Tell, load_database, machine_with};
 use crate::api::messages;
 use crate::peers::options::InitialCluster;
+use crate::url::Url;
 
 /// The records of such a log end far earlier. The rest of its file is zeros.
 const MAX_LOG: u64 = 1 << 20;
@@ -136,10 +137,10 @@ fn next_record(log: &mut &[u8]) -> Option<Option<Record>> {
 }
 
 /// Adds the member that this JSON describes, and returns its name.
-fn add_member(members: &mut InitialCluster, json: &[u8]) -> Option<String> {
+pub(super) fn add_member(members: &mut InitialCluster, json: &[u8]) -> Option<String> {
     let member: Value = serde_json::from_slice(json).ok()?;
     let name = member["name"].as_str()?.to_owned();
     let urls = member["peerURLs"].as_array().filter(|urls| !urls.is_empty())?;
-    let urls = urls.iter().map(|url| url.as_str()?.parse().ok()).collect::<Option<_>>()?;
+    let urls = urls.iter().map(|url| Url::of_peer(url.as_str()?).ok()).collect::<Option<_>>()?;
     members.0.insert(name.clone(), urls).is_none().then_some(name)
 }

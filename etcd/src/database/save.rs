@@ -2,8 +2,8 @@
 
 use std::io;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use prost::Message as _;
-use ring::digest::{Context, SHA256};
 
 use super::bolt::{self, Bucket, Entry, Value};
 use super::*;

@@ -6,7 +6,7 @@ use prost::Message as _;
 use synod::{Change, ClusterConfig};
 use tokio::time::sleep;
 
-use super::{Front, REQUEST_TIMEOUT};
+use super::Front;
 use crate::api::*;
 use crate::store::keys::Keys;
 use crate::store::span::Span;
@@ -147,7 +147,8 @@ impl Front {
     /// Makes the member with this name the primary.
     pub(super) async fn hand_over(&self, name: String) -> Result<()> {
         let config = self.config.clone();
-        let hand_over = move || Change::hand_over(&name).apply(&config, REQUEST_TIMEOUT, |_| {});
+        let timeout = self.request_timeout;
+        let hand_over = move || Change::hand_over(&name).apply(&config, timeout, |_| {});
         let result = self.workers.changes.enter().await?.run(hand_over).await?;
         result.map(drop).map_err(|why| Status::new(UNAVAILABLE, why))
     }

@@ -21,6 +21,7 @@ impl Front {
             if let Ok(store) = self.local().await {
                 self.metrics.set_store(StoreFigures {
                     bytes: store.size(),
+                    keys: store.keys.count,
                     applied: store.end().0,
                     revision: store.keys.revision,
                     compacted: store.keys.compacted,
@@ -45,7 +46,7 @@ fn report(store: &Store, quota: u64, reporter: &Reporter) {
         has_alarm,
         HealthState::Down,
         &"the alarm NOSPACE refuses puts and new leases. Delete keys and compact, or raise --quota-backend-bytes. Then run \
-          `etcdctl alarm disarm`. See \"A full store\" in docs/etcd.md",
+          `etcdctl alarm disarm`. See \"A full store\" in docs/etcd/recover.md",
     );
     update(
         "quota",

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, Semaphore};
 
 use super::watchers::Watchers;
-use super::{Front, REQUEST_TIMEOUT, View};
+use super::{Front, View};
 use crate::store::history_index::HistoryIndex;
 use crate::store::keys::Point;
 
@@ -106,7 +106,7 @@ impl Front {
                 Some(end) => match self.reader.after(end).await {
                     Ok(view) => self.hub.advance(view),
                     // The member has stopped or diverged. Asking again at once would spin.
-                    Err(_) => tokio::time::sleep(REQUEST_TIMEOUT).await,
+                    Err(_) => tokio::time::sleep(self.request_timeout).await,
                 },
             }
         }

@@ -98,8 +98,8 @@ impl Front {
         let is_tls = peers.own_urls().first().is_some_and(|url| url.starts_with("https://"));
         require(urls[0].is_tls == is_tls, OTHER_SCHEME)?;
         // The member's name is not known yet, and its id must be new even if that name is not.
-        let random =
-            ring::rand::generate(&ring::rand::SystemRandom::new()).map_err(|_| PANICKED)?;
+        let random = aws_lc_rs::rand::generate(&aws_lc_rs::rand::SystemRandom::new())
+            .map_err(|_| PANICKED)?;
         let name = numbered_name(urls[0].bare_host(), u32::from_le_bytes(random.expose()));
         let id = member_id(&self.config, &name);
         let peer_urls: Vec<String> = urls.iter().map(Url::to_string).collect();
@@ -238,7 +238,7 @@ impl Front {
 
 /// Returns the address in a peer URL of any scheme.
 pub(super) fn address_in(url: &str) -> Option<Address> {
-    url.split_once("://")?.1.parse().ok()
+    url.replace("udp://", "http://").parse::<Url>().ok()?.address()
 }
 
 /// The result has at least one URL, and each has an address.

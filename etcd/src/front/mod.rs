@@ -56,8 +56,6 @@ use crate::options::Limits;
 use crate::peers::Peers;
 use crate::store::{Caller, Command, Reply, Store, id_of};
 
-/// How long a request waits for the cluster. etcd has the same default.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 /// synod's client limits both the bytes and the number of commands in flight. If each command counts as at least this
 /// many bytes, one budget keeps within both limits.
 const MIN_COMMAND_BYTES: usize = synod::MOST_BYTES / synod::MOST_REQUESTS;
@@ -75,6 +73,8 @@ pub struct Front {
     pub response_memory: Arc<ResponseMemory>,
     pub workers: Workers,
     pub metrics: Metrics,
+    /// How long a request waits for the cluster.
+    request_timeout: Duration,
     config: ClusterConfig,
     name: String,
     /// `None` unless the member was started with options for peers.
@@ -126,6 +126,7 @@ impl Front {
             response_memory: Arc::new(ResponseMemory::new(limits.unread_responses())),
             workers: Workers::default(),
             metrics,
+            request_timeout: deadline::request_timeout(config),
             config: config.clone(),
             name: member.name().into(),
             peers,
@@ -196,10 +197,12 @@ impl Front {
     /// Announces the write of a call with this timeout. Fails if the member is so overloaded that the call should not
     /// even read it.
     pub fn expect_write(&self, timeout: Option<Duration>) -> Result<Ticket> {
-        self.admission.expect(deadline::part_for_admission(timeout)).ok_or_else(|| {
-            self.metrics.failed_proposals.add(1);
-            self.refusal()
-        })
+        self.admission
+            .expect(deadline::part_for_admission(timeout, self.request_timeout))
+            .ok_or_else(|| {
+                self.metrics.failed_proposals.add(1);
+                self.refusal()
+            })
     }
 
     pub fn has_waiting_writes(&self) -> bool {
@@ -214,7 +217,7 @@ impl Front {
     /// Gets a command applied, and returns its reply with a header for the client. The store checks the caller's rights.
     async fn propose(&self, caller: &Caller, mut command: Command) -> Result<(Header, Reply)> {
         let length = command.encoded_len();
-        let max_length = self.limits.max_request_bytes as usize + COMMAND_OVERHEAD;
+        let max_length = self.limits.max_request_bytes() + COMMAND_OVERHEAD;
         require(length <= max_length.min(synod::LARGEST_COMMAND), TOO_LARGE)?;
         if *caller != Caller::default() {
             command.caller = Some(caller.clone());
@@ -222,9 +225,14 @@ impl Front {
         let bytes = (length + caller.encoded_len()).max(MIN_COMMAND_BYTES);
         let admission = if command.txn.is_some() { &self.admission } else { &self.upkeep };
         let mut pending = self.metrics.begin_proposal();
-        let admitted = admission.admit(bytes, deadline::time_for_admission()).await;
+        let admitted =
+            admission.admit(bytes, deadline::time_for_admission(self.request_timeout)).await;
         let permit = admitted.ok_or_else(|| self.refusal())?;
-        let proposal = Proposal::submit(&self.client, &command, deadline::time_for_cluster())?;
+        let proposal = Proposal::submit(
+            &self.client,
+            &command,
+            deadline::time_for_cluster(self.request_timeout),
+        )?;
         let proposed = proposal.holding(permit).reply().await;
         pending.is_answered = proposed.is_ok();
         drop(pending);
@@ -239,12 +247,12 @@ impl Front {
     async fn local(&self) -> Result<View> {
         if !*self.is_ready.borrow() {
             let mut is_ready = self.is_ready.subscribe();
-            timeout(REQUEST_TIMEOUT, is_ready.wait_for(|is_ready| *is_ready))
+            timeout(self.request_timeout, is_ready.wait_for(|is_ready| *is_ready))
                 .await
                 .map_err(|_| NO_LEADER)?
                 .map_err(|_| STOPPED)?;
         }
-        wait_for_view(self.reader.after(self.last_write())).await
+        self.wait_for_view(self.reader.after(self.last_write())).await
     }
 
     fn last_write(&self) -> Instance {
@@ -253,22 +261,22 @@ impl Front {
 
     /// Returns a view for a linearizable read. It has each write that any member has answered.
     async fn current(&self) -> Result<View> {
-        wait_for_view(self.reader.current()).await
+        self.wait_for_view(self.reader.current()).await
     }
 
     /// Waits until this member's store meets the condition.
     async fn until(&self, condition: impl Fn(&Store) -> bool) -> Result<View> {
         let mut view = self.local().await?;
         while !condition(&view) {
-            view = wait_for_view(self.reader.after(view.end())).await?;
+            view = self.wait_for_view(self.reader.after(view.end())).await?;
         }
         Ok(view)
     }
-}
 
-async fn wait_for_view(look: Look<Store>) -> Result<View> {
-    let view = timeout(REQUEST_TIMEOUT, look).await.map_err(|_| TIMEOUT)?;
-    view.map_err(|why| if why == LookError::Differs { CORRUPT } else { STOPPED })
+    async fn wait_for_view(&self, look: Look<Store>) -> Result<View> {
+        let view = timeout(self.request_timeout, look).await.map_err(|_| TIMEOUT)?;
+        view.map_err(|why| if why == LookError::Differs { CORRUPT } else { STOPPED })
+    }
 }
 
 impl Reply {

@@ -20,6 +20,7 @@ use super::connections::Slot;
 use super::requests::RequestBody;
 use super::responses::Outgoing;
 use super::{Connection, Server, routes};
+use crate::options::Limits;
 
 /// The bytes that a client may send before they are read: for one call, and on the whole connection.
 const STREAM_WINDOW: u32 = 1 << 20;
@@ -30,8 +31,6 @@ const NARROW_TIME: Duration = Duration::from_secs(2);
 /// h2 charges up to 256 bytes of this for each small message that is not read yet. So 32,768 may arrive at once.
 const SMALL_FRAME_BUDGET: usize = 8 << 20;
 const MAX_HEADER_BYTES: u32 = 16 << 10;
-/// A client is pinged at this interval, and has as long to answer. On a slow link, much may be ahead of the answer.
-const PING_INTERVAL: Duration = Duration::from_secs(120);
 
 fn builder(max_calls: u32) -> Builder {
     let mut builder = Builder::new();
@@ -56,7 +55,8 @@ pub async fn serve(
 ) {
     let handshake = builder(server.max_calls as u32).handshake(socket);
     let Some(Ok(mut streams)) = server.before_first_request(handshake).await else { return };
-    let mut silence = pin!(ping_until_silent(streams.ping_pong().expect("it is taken only here")));
+    let pings = streams.ping_pong().expect("it is taken only here");
+    let mut silence = pin!(ping_until_silent(pings, &server.front.limits));
     let mut stopping = pin!(server.stopping());
     let mut is_stopping = false;
     loop {
@@ -88,10 +88,13 @@ fn window(server: &Server, connection: &Connection) -> u32 {
     if was_refused && server.front.has_waiting_writes() { NARROW_WINDOW } else { WINDOW }
 }
 
-async fn ping_until_silent(mut client: PingPong) {
+async fn ping_until_silent(mut client: PingPong, limits: &Limits) {
     loop {
-        sleep(PING_INTERVAL).await;
-        let Ok(Ok(_)) = timeout(PING_INTERVAL, client.ping(Ping::opaque())).await else { return };
+        sleep(limits.grpc_keepalive_interval).await;
+        let Ok(Ok(_)) = timeout(limits.grpc_keepalive_timeout, client.ping(Ping::opaque())).await
+        else {
+            return;
+        };
     }
 }
 

@@ -9,6 +9,7 @@ pub mod delivery;
 mod http1;
 mod http2;
 mod pages;
+mod port;
 pub mod probes;
 mod requests;
 mod responses;
@@ -26,12 +27,13 @@ use tokio::time::{self, sleep};
 use self::authority::Lenient;
 use self::connections::{Slot, Slots};
 use self::delivery::{MeteredSocket, Recipient};
+pub use self::port::Port;
 pub use self::routes::{Route, routes_in_grpc};
 use crate::front::Front;
 use crate::socket::{Listening, Stream};
 use crate::store::auth::MAX_NAME;
 use crate::throttle::Throttle;
-use crate::tls::{self, Acceptor};
+use crate::tls;
 
 const MAX_CONNECTIONS: u64 = 8192;
 /// The connections at `--listen-metrics-urls`. They count as the member's own files.
@@ -113,6 +115,7 @@ pub struct CallPermit {
 }
 
 struct Connection {
+    port: Arc<Port>,
     /// They are three quarters of the member's, so that one connection cannot keep out all others.
     calls: CallLimits,
     scrapes: Arc<Semaphore>,
@@ -198,14 +201,14 @@ impl Server {
     }
 
     /// Serves the connections of one socket, until the server stops.
-    pub async fn listen(self: Arc<Self>, listener: Listening, tls: Option<Arc<Acceptor>>) {
+    pub async fn listen(self: Arc<Self>, listener: Listening, port: Arc<Port>) {
         tokio::select! {
             () = self.stopping() => {}
-            () = self.accept(listener, tls) => {}
+            () = self.accept(listener, port) => {}
         }
     }
 
-    async fn accept(self: &Arc<Self>, listener: Listening, tls: Option<Arc<Acceptor>>) {
+    async fn accept(self: &Arc<Self>, listener: Listening, port: Arc<Port>) {
         loop {
             let Ok(socket) = listener.accept().await else {
                 // The process may be out of files, and trying again at once would spin.
@@ -221,23 +224,20 @@ impl Server {
             }
             let Some(slot) = self.slots.take().await else { continue };
             let server = Arc::clone(self);
-            let tls = tls.clone();
+            let port = Arc::clone(&port);
             tokio::spawn(async move {
                 tokio::select! {
                     () = slot.evicted() => {}
-                    () = server.handshake_and_serve(socket, tls, &slot) => {}
+                    () = server.handshake_and_serve(socket, port, &slot) => {}
                 }
             });
         }
     }
 
-    async fn handshake_and_serve(
-        self: Arc<Self>,
-        socket: Stream,
-        tls: Option<Arc<Acceptor>>,
-        slot: &Slot,
-    ) {
-        let Some(tls) = tls else { return self.serve(socket, String::new(), slot).await };
+    async fn handshake_and_serve(self: Arc<Self>, socket: Stream, port: Arc<Port>, slot: &Slot) {
+        let Some(tls) = port.tls.clone() else {
+            return self.serve(socket, port, String::new(), slot).await;
+        };
         let peer = socket.to_string();
         let address = socket.peer_ip();
         let generation = tls.generation();
@@ -268,7 +268,7 @@ impl Server {
                     why = tls.revocation(&chain, generation) => {
                         self.refusals.warn(format_args!("the connection of {peer} is closed: {why}"));
                     }
-                    () = Arc::clone(&self).serve(socket, user, slot) => {}
+                    () = Arc::clone(&self).serve(socket, port, user, slot) => {}
                 }
             }
             Some(Err(why)) => {
@@ -292,6 +292,7 @@ impl Server {
     async fn serve(
         self: Arc<Self>,
         socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        port: Arc<Port>,
         certified_user: String,
         slot: &Slot,
     ) {
@@ -299,6 +300,7 @@ impl Server {
         let Some(Ok(input)) = self.before_first_request(Lenient::new(input)).await else { return };
         let is_http2 = input.is_http2();
         let connection = Arc::new(Connection {
+            port,
             calls: CallLimits::new(self.max_calls - self.max_calls / 4),
             scrapes: Arc::new(Semaphore::new(pages::MAX_SCRAPES_OF_CONNECTION)),
             recipient: Arc::new(if is_http2 {

@@ -169,16 +169,15 @@ pub async fn answer(
     let (head, body) = request.into_parts();
     let header = |name| head.headers.get(name).map_or(&[][..], |value| value.as_bytes());
     let front = Arc::clone(&server.front);
-    let is_grpc = header("content-type").starts_with(b"application/grpc");
+    let is_grpc =
+        head.method == Method::POST && header("content-type").starts_with(b"application/grpc");
     let route = Route::find(head.uri.path(), is_grpc);
     let format = match route {
         _ if is_grpc => Format::Grpc,
         Ok(route) if route.is_stream() => Format::JsonStream,
         _ => Format::Json,
     };
-    if head.headers.contains_key("origin") {
-        // Any page in a browser on this machine could otherwise write to a store on loopback.
-        let why = Status::new(DENIED, "synod-etcd: requests from web pages are refused");
+    if let Err(why) = connection.port.check(&head, is_grpc) {
         return Outgoing::error(format, &why);
     }
     if head.method != Method::POST {
@@ -213,9 +212,10 @@ pub async fn answer(
     let needs_leader = route == Route::Lease(Lease::LeaseKeepAlive)
         || header("hasleader") == b"true"
         || header("grpc-metadata-hasleader") == b"true";
-    let token = if header("token").is_empty() { header("authorization") } else { header("token") };
+    let mut tokens = ["token", "grpc-metadata-token", "authorization"].into_iter().map(header);
+    let token = tokens.find(|token| !token.is_empty()).unwrap_or_default();
     let caller = front.caller(token, &connection.certified_user);
-    let mut decoder = Decoder::new(format, front.limits.max_request_bytes as usize + GRPC_OVERHEAD);
+    let mut decoder = Decoder::new(format, front.limits.max_request_bytes() + GRPC_OVERHEAD);
     decoder.is_gzip = header("grpc-encoding") == b"gzip";
     // Thousands of calls may wait, and their headers are not needed any more.
     drop(head);

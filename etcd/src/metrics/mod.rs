@@ -5,6 +5,7 @@
 
 pub mod calls;
 mod member;
+pub mod operations;
 pub mod page;
 mod process;
 
@@ -54,6 +55,7 @@ impl Counter {
 #[derive(Clone, Copy, Debug)]
 pub struct StoreFigures {
     pub bytes: u64,
+    pub keys: u64,
     pub applied: u64,
     pub revision: i64,
     pub compacted: i64,
@@ -155,6 +157,7 @@ impl Metrics {
         let mut page = Page::default();
         self.write_server(&mut page, standing);
         self.write_store(&mut page, standing.quota);
+        operations::write(&mut page);
         write_watches(&mut page, standing.watches);
         let samples = self.member.read();
         member::write_log(&mut page, &samples);
@@ -168,10 +171,10 @@ impl Metrics {
     #[rustfmt::skip]
     fn write_server(&self, page: &mut Page, standing: &Standing<'_>) {
         let Standing { member_id, primary, is_learner, version, .. } = *standing;
-        page.gauge("etcd_server_has_leader", "1 if there is a primary, and a quorum confirms reads", primary != 0);
-        page.gauge("etcd_server_is_leader", "1 if this member is the primary", primary == member_id);
+        page.gauge("etcd_server_has_leader", "1 if there is a leader, and a quorum confirms reads", primary != 0);
+        page.gauge("etcd_server_is_leader", "1 if this member is the leader", primary == member_id);
         page.gauge("etcd_server_is_learner", "1 if this member is a learner", is_learner);
-        page.counter("etcd_server_leader_changes_seen_total", "Primaries that this member has learned of", self.leader_changes.get());
+        page.counter("etcd_server_leader_changes_seen_total", "Leaders that this member has learned of", self.leader_changes.get());
         page.gauge("etcd_server_proposals_pending", "Commands of this member that wait for the cluster", self.pending_proposals.load(Relaxed) as f64);
         page.counter("etcd_server_proposals_failed_total", "Commands that were refused for overload, or not answered in time", self.failed_proposals.get());
         page.counter("etcd_server_health_success", "Probes of /health that have passed", self.healthy_probes.get());
@@ -188,10 +191,11 @@ impl Metrics {
     #[rustfmt::skip]
     fn write_store(&self, page: &mut Page, quota: u64) {
         page.gauge("etcd_server_quota_backend_bytes", "The size at which the store is full", quota as f64);
-        let Some(StoreFigures { bytes, applied, revision, compacted }) = *lock(&self.store) else { return };
+        let Some(StoreFigures { bytes, keys, applied, revision, compacted }) = *lock(&self.store) else { return };
         page.gauge("etcd_mvcc_db_total_size_in_bytes", "The size that the quota counts", bytes as f64);
         page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same: free space in the file does not count", bytes as f64);
         page.gauge("etcd_server_proposals_applied_total", "Entries of the log that this member has applied", applied as f64);
+        page.gauge("etcd_debugging_mvcc_keys_total", "The keys that exist", keys as f64);
         page.gauge("etcd_debugging_mvcc_current_revision", "The revision of the store", revision as f64);
         page.gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction", compacted.max(0) as f64);
     }

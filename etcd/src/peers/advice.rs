@@ -14,7 +14,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const ASK_INTERVAL: Duration = Duration::from_millis(250);
 
 pub const FORCE: &str = "If most members are lost for good, or end because they run from older copies, start the one \
-                         that is left with --force-new-cluster";
+                         that is left with --force-new-cluster, or with `force-new-cluster: true` in its --config-file";
 
 /// Returns words that hold for any member.
 pub fn general(remedy: Remedy) -> String {
@@ -28,16 +28,19 @@ pub fn general(remedy: Remedy) -> String {
         Remedy::CompleteJoin => {
             "a member is added once it runs after `etcdctl member add`, and its peer port is open for UDP"
         }
-        Remedy::AwaitAddition => "the primary to add it, which must reach its peer port over UDP",
+        Remedy::AwaitAddition => "the leader to add it, which must reach its peer port over UDP",
         Remedy::CompleteFounding => {
-            "A new cluster starts once all three of three members run, or four of five, with their peer ports open for UDP"
+            "A new cluster starts once all three of three members run, or four of five, with their peer ports open for \
+             UDP. If one will never start, start the others with --without NAME, and then remove it"
         }
         Remedy::RegainQuorum => FORCE,
         Remedy::Move => {
             "A member moves by `etcdctl member update`, and a restart with its new peer URL"
         }
         Remedy::ListenEverywhere => "give --listen-peer-urls the address 0.0.0.0",
-        _ => "See docs/etcd.md",
+        Remedy::RecoveryPage => "docs/etcd/recover.md",
+        Remedy::RenewFile => "",
+        _ => "See docs/etcd/recover.md",
     };
     words.to_owned()
 }
@@ -85,8 +88,8 @@ impl Outcast {
     }
 }
 
-fn for_shell(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_-.,:/".contains(letter);
+pub fn for_shell(word: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_-.,:/=".contains(letter);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();
     }

@@ -53,6 +53,8 @@ messages! {
         places: Vec<Place> = 7, message repeated;
         /// True from its join until it is a member. It has no store yet that would name the others.
         is_joining: bool = 8, bool;
+        /// `--initial-advertise-peer-urls` at the last start that had it. It may spell `own_urls` otherwise.
+        advertised: Vec<String> = 9, string repeated;
     }
 }
 

@@ -28,7 +28,8 @@ impl Start<'_> {
         match members.0.get(name) {
             None => Err(format!("--initial-cluster lacks {name:?}, which is the --name of this member").into()),
             Some(_) if members.0.len() == 1 => Ok((name.clone(), alone())),
-            Some(urls) if urls[0] == self.own_urls[0] => Ok((name.clone(), members)),
+            // The list is refused for port 0 later, with that reason.
+            Some(urls) if urls[0] == self.own_urls[0] || urls[0].port == 0 => Ok((name.clone(), members)),
             Some(urls) => Err(format!(
                 "the others will look for {name:?} at {}, but --initial-advertise-peer-urls begins with {}",
                 urls[0], self.own_urls[0]

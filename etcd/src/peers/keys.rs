@@ -8,10 +8,10 @@ use std::net::IpAddr;
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use rcgen::{CertificateParams, KeyPair, PKCS_ED25519};
-use ring::digest::{SHA256, digest};
 use webpki::EndEntityCert;
 
 use super::places::Places;

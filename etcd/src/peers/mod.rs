@@ -6,6 +6,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | [`options`] | etcd's options for peers |
+//! | [`urls`] | where the member listens, and where it is reached |
 //! | [`start`] | decides which store the member serves, and turns the options into synod's configuration |
 //! | `found`, `join` | the two ways to a new store |
 //! | [`folder`] | what a member keeps of that between two starts |
@@ -23,6 +24,7 @@ pub mod keys;
 pub mod options;
 pub mod places;
 pub mod start;
+pub mod urls;
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use clap::{Args, ValueEnum, value_parser};
+use clap::{Args, ValueEnum};
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::settings::go;
@@ -22,6 +22,7 @@ pub struct PeerOptions {
     pub name: String,
     /// Where to listen for peers, over UDP and TCP. The default is http://localhost:2380
     #[arg(long, value_name = "URLS", env = "ETCD_LISTEN_PEER_URLS", value_delimiter = ',')]
+    #[arg(value_parser = Url::of_peer)]
     pub listen_peer_urls: Vec<Url>,
     /// Where peers reach this member. They use the first URL
     #[arg(
@@ -30,6 +31,7 @@ pub struct PeerOptions {
         env = "ETCD_INITIAL_ADVERTISE_PEER_URLS",
         value_delimiter = ','
     )]
+    #[arg(value_parser = Url::of_peer)]
     pub initial_advertise_peer_urls: Vec<Url>,
     /// All members as NAME=URL, separated by commas. It counts only at the first start, like the next two
     #[arg(long, value_name = "MEMBERS", env = "ETCD_INITIAL_CLUSTER")]
@@ -47,14 +49,32 @@ pub struct PeerOptions {
     pub initial_cluster_token: String,
     /// The longest time between two heartbeats. They are never more than 30 ms apart, because followers learn with them
     #[arg(long, value_name = "MS", env = "ETCD_HEARTBEAT_INTERVAL", default_value_t = 100)]
-    #[arg(value_parser = value_parser!(u64).range(1..))]
+    #[arg(value_parser = milliseconds)]
     pub heartbeat_interval: u64,
-    /// The silence after which a primary is replaced
+    /// The silence after which a leader is replaced
     #[arg(long, value_name = "MS", env = "ETCD_ELECTION_TIMEOUT", default_value_t = 1000)]
-    #[arg(value_parser = value_parser!(u64).range(2..=3_600_000))]
+    #[arg(value_parser = milliseconds)]
     pub election_timeout: u64,
     #[command(flatten)]
     pub tls: PeerTls,
+}
+
+fn milliseconds(text: &str) -> Result<u64, &'static str> {
+    go::integer(text)
+        .ok()
+        .filter(|it| (1..=3_600_000).contains(it))
+        .ok_or("take 1 to 3600000 milliseconds")
+}
+
+impl PeerOptions {
+    /// Drops `--initial-cluster` if it is etcd's default, which stands for a cluster of this member under any name.
+    pub fn without_default_list(mut self) -> Self {
+        let default = "default=http://localhost:2380".parse().ok();
+        if self.name != "default" && self.initial_cluster == default {
+            self.initial_cluster = None;
+        }
+        self
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -64,7 +84,7 @@ pub enum ClusterState {
 }
 
 /// The URLs of each member, by its name.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct InitialCluster(pub BTreeMap<String, Vec<Url>>);
 
 impl FromStr for InitialCluster {
@@ -74,7 +94,7 @@ impl FromStr for InitialCluster {
         let mut members: BTreeMap<String, Vec<Url>> = BTreeMap::new();
         for pair in text.split([',', ' ', '\r', '\n']).filter(|pair| !pair.is_empty()) {
             let (name, url) = pair.split_once('=').ok_or("write each member as NAME=URL")?;
-            let url = url.parse().map_err(|why| format!("the URL of {name:.100?}: {why}"))?;
+            let url = Url::of_peer(url).map_err(|why| format!("the URL of {name:.100?}: {why}"))?;
             members.entry(name.to_owned()).or_default().push(url);
         }
         Ok(InitialCluster(members))
@@ -85,24 +105,17 @@ impl FromStr for InitialCluster {
 pub struct PeerTls {
     /// The certificate for peer URLs with https
     #[arg(long, value_name = "FILE", env = "ETCD_PEER_CERT_FILE")]
-    #[arg(requires_all = ["peer_key_file", "peer_trusted_ca_file"])]
     peer_cert_file: Option<PathBuf>,
     /// The private key of this certificate
-    #[arg(long, value_name = "FILE", env = "ETCD_PEER_KEY_FILE", requires = "peer_cert_file")]
+    #[arg(long, value_name = "FILE", env = "ETCD_PEER_KEY_FILE")]
     peer_key_file: Option<PathBuf>,
     /// Another certificate, for the connections that this member opens
     #[arg(long, value_name = "FILE", env = "ETCD_PEER_CLIENT_CERT_FILE")]
-    #[arg(requires_all = ["peer_cert_file", "peer_client_key_file"])]
     peer_client_cert_file: Option<PathBuf>,
     /// The private key of that certificate
-    #[arg(
-        long,
-        value_name = "FILE",
-        env = "ETCD_PEER_CLIENT_KEY_FILE",
-        requires = "peer_client_cert_file"
-    )]
+    #[arg(long, value_name = "FILE", env = "ETCD_PEER_CLIENT_KEY_FILE")]
     peer_client_key_file: Option<PathBuf>,
-    /// Admit only peers with a certificate that this authority has signed
+    /// Admit only peers with a certificate that this authority has signed. The default is those of the system
     #[arg(long, value_name = "FILE", env = "ETCD_PEER_TRUSTED_CA_FILE")]
     peer_trusted_ca_file: Option<PathBuf>,
     /// Peers need a certificate. With --peer-cert-file, they always do
@@ -143,21 +156,45 @@ impl PeerTls {
         self.peer_auto_tls == Some(true)
     }
 
-    /// Returns `None` without `--peer-cert-file`.
-    pub fn files(&self) -> Option<PeerFiles> {
+    /// Returns true if a peer is admitted by any authority that the system trusts.
+    pub fn trusts_system(&self) -> bool {
+        self.peer_cert_file.is_some() && self.peer_trusted_ca_file.is_none()
+    }
+
+    /// Returns `None` without a certificate and a key.
+    pub fn files(&self) -> Result<Option<PeerFiles>, String> {
+        let Some((cert, key)) = pair("peer", &self.peer_cert_file, &self.peer_key_file)? else {
+            return Ok(None);
+        };
+        let trusted = match self.peer_trusted_ca_file.clone() {
+            Some(file) => file,
+            None => tls::authorities_of_system("--peer-trusted-ca-file")?,
+        };
         let server = tls::Files {
-            cert: self.peer_cert_file.clone()?,
-            key: self.peer_key_file.clone()?,
-            trusted: Some(self.peer_trusted_ca_file.clone()?),
+            cert,
+            key,
+            trusted: Some(trusted),
             revoked: self.peer_crl_file.clone(),
             policy: Policy::for_peers(),
         };
-        Some(PeerFiles {
+        Ok(Some(PeerFiles {
             server,
-            client: self.peer_client_cert_file.clone().zip(self.peer_client_key_file.clone()),
+            client: pair("peer-client", &self.peer_client_cert_file, &self.peer_client_key_file)?,
             common_names: self.peer_cert_allowed_cn.clone(),
             host_names: self.peer_cert_allowed_hostname.clone(),
             checks_client_address: self.peer_skip_client_san_verification != Some(true),
-        })
+        }))
     }
+}
+
+/// Returns a certificate and its key, whose options begin with `prefix`.
+fn pair(
+    prefix: &str,
+    cert: &Option<PathBuf>,
+    key: &Option<PathBuf>,
+) -> Result<Option<(PathBuf, PathBuf)>, String> {
+    if cert.is_some() != key.is_some() {
+        return Err(format!("--{prefix}-cert-file and --{prefix}-key-file need each other"));
+    }
+    Ok(cert.clone().zip(key.clone()))
 }

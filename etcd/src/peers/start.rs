@@ -13,7 +13,7 @@
 //! only once its peers have confirmed its journals, and only beside members with the same id and the same first state.
 
 use std::ffi::OsString;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -26,6 +26,7 @@ use super::folder::{Folder, OF_CLUSTER, Saved};
 use super::keys::MemberKeys;
 use super::options::{ClusterState, InitialCluster, PeerOptions};
 use super::places::Places;
+use super::urls::{PeerUrls, texts};
 use crate::Error;
 use crate::api::default;
 use crate::data_dir::{DataDir, store_with_peers};
@@ -36,7 +37,6 @@ use crate::listeners::{self, Listener};
 use crate::tls::peers::PeerCertificates;
 use crate::url::Url;
 
-const DEFAULT_URL: &str = "http://localhost:2380";
 const MAX_HEARTBEAT: Duration = Duration::from_millis(30);
 
 /// A member whose folder is complete.
@@ -57,7 +57,9 @@ pub(super) struct Start<'a> {
     /// Invariant: there is at least one.
     pub own_urls: Vec<Url>,
     /// Where the member listens for UDP.
-    bind: IpAddr,
+    bind: SocketAddr,
+    /// The URLs of `--listen-peer-urls` with the other scheme.
+    unused_urls: Vec<Url>,
     pub certificates: Option<Arc<PeerCertificates>>,
     /// Tells the operator of something that takes long. The member's log does not exist yet.
     pub tell: Tell,
@@ -73,13 +75,20 @@ pub fn prepare(
 ) -> Result<Prepared, Error> {
     let folder = store_with_peers(data_dir.path());
     let saved = if folder.exists() && restored.is_none() { Some(folder.load()?) } else { None };
-    let own_urls = own_urls(options, saved.as_ref(), restored);
-    let certificates = certificates(options, &own_urls[0])?;
-    let listen_urls = listen_urls(options);
-    let listen = || listeners::open(&Vec::from_iter(&listen_urls), "--listen-peer-urls");
+    let urls = PeerUrls::new(options, saved.as_ref(), restored)?;
+    let certificates = certificates(options, &urls.own[0])?;
+    let listen = || listeners::open(&Vec::from_iter(&urls.listen), "--listen-peer-urls");
     // These sockets are closed again. Founders that start together would otherwise wait for each other's answers.
-    let bind = bind_address(&listen()?, &own_urls[0])?;
-    let start = Start { options, is_forced, own_urls, bind, certificates, tell };
+    let bind = urls.udp_address(listen()?.iter().map(|it| (&it.url, it.address)));
+    let start = Start {
+        options,
+        is_forced,
+        own_urls: urls.own.clone(),
+        bind: bind.expect("there is a URL to listen at"),
+        unused_urls: urls.unused.clone(),
+        certificates,
+        tell,
+    };
     let replaced = match (restored, saved) {
         (Some(_), _) => data_dir.create_store(|new| start.found(new, restored))?,
         (None, Some(saved)) if is_forced => start.force(data_dir, &folder, saved)?,
@@ -93,79 +102,50 @@ pub fn prepare(
     start.resume(folder, listen()?)
 }
 
-fn listen_urls(options: &PeerOptions) -> Vec<Url> {
-    if options.listen_peer_urls.is_empty() {
-        vec![DEFAULT_URL.parse().expect("it is a URL")]
-    } else {
-        options.listen_peer_urls.clone()
+/// Returns `None` if the members know each other by keys of their own.
+pub fn certificates(
+    options: &PeerOptions,
+    own: &Url,
+) -> Result<Option<Arc<PeerCertificates>>, Error> {
+    // etcd starts with certificates that it does not use, and so templates have them.
+    if !own.is_tls {
+        return Ok(None);
     }
-}
-
-/// Returns the URLs at which the others reach this member, from the first source that has any.
-fn own_urls(options: &PeerOptions, saved: Option<&Saved>, restored: Option<&Restored>) -> Vec<Url> {
-    let of_saved = saved.map(|saved| saved.own_urls.iter().flat_map(|url| url.parse()).collect());
-    let of_restored = restored.map(|restored| restored.members.0[&restored.name].clone());
-    let of_list =
-        options.initial_cluster.as_ref().and_then(|all| all.0.get(&options.name)).cloned();
-    let given = Some(options.initial_advertise_peer_urls.clone());
-    let mut sources = [given, of_saved, of_restored, of_list].into_iter().flatten();
-    sources.find(|urls| !urls.is_empty()).unwrap_or_else(|| {
-        let mut url = listen_urls(options).remove(0);
-        if url.bare_host().parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
-            url.host = "localhost".into();
-        }
-        vec![url]
-    })
-}
-
-fn certificates(options: &PeerOptions, own: &Url) -> Result<Option<Arc<PeerCertificates>>, Error> {
-    if let Some(other) = listen_urls(options).iter().find(|url| url.is_tls != own.is_tls) {
-        return Err(format!(
-            "the member listens at {other} and is reached at {own}: all peer URLs must have http, or all https"
-        )
-        .into());
+    match options.tls.files()? {
+        Some(files) => PeerCertificates::start(files).map(Some),
+        None if options.tls.is_automatic() => Ok(None),
+        None => Err(
+            "a peer URL with https needs --peer-cert-file and --peer-key-file, or --peer-auto-tls"
+                .into(),
+        ),
     }
-    let refusal = match options.tls.files() {
-        // etcd starts with certificates that it does not use, and so templates have them.
-        _ if !own.is_tls => return Ok(None),
-        Some(files) => return Ok(Some(PeerCertificates::start(files)?)),
-        None if options.tls.has_guards() => "peers cannot be checked without --peer-cert-file",
-        None if options.tls.is_automatic() => return Ok(None),
-        None => {
-            "a peer URL with https needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file"
-        }
-    };
-    Err(refusal.into())
-}
-
-/// Chooses the one address at which the member listens for UDP.
-fn bind_address(listeners: &[Listener], own: &Url) -> Result<IpAddr, String> {
-    let at_port = listeners.iter().filter(|listener| listener.address.port() == own.port);
-    let best = at_port.min_by_key(|listener| {
-        let ip = listener.address.ip();
-        (listener.url.host != own.host, !ip.is_unspecified(), ip.is_loopback())
-    });
-    let ip = best.map(|listener| listener.address.ip()).ok_or_else(|| {
-        format!(
-            "the member is reached at {own}, and no URL of --listen-peer-urls has that port. Unlike with etcd, the two \
-             ports must be the same"
-        )
-    })?;
-    // As for TCP, 0.0.0.0 stands for IPv6 too.
-    Ok(if ip.is_unspecified() { Ipv6Addr::UNSPECIFIED.into() } else { ip })
 }
 
 pub(super) fn address_of(url: &Url) -> Result<Address, String> {
+    if url.port == 0 {
+        return Err(
+            "peers talk over UDP, so they reach neither port 0 nor a socket in the file system"
+                .into(),
+        );
+    }
     url.address().ok_or_else(|| format!("{url} names no machine that peers could reach"))
 }
 
-pub(super) fn texts(urls: &[Url]) -> Vec<String> {
-    urls.iter().map(Url::to_string).collect()
-}
-
 impl Start<'_> {
+    /// Returns where the member's roles are reached. One that is alone may advertise a URL at which it does not listen.
+    fn own_address(&self, is_alone: bool) -> Result<Address, Error> {
+        let advertised = address_of(&self.own_urls[0])?;
+        if is_alone
+            && self.bind.ip().is_loopback()
+            && advertised.ip().is_some_and(|ip| !ip.is_loopback())
+        {
+            return Ok(self.bind.to_string().parse().expect("it is an address"));
+        }
+        Ok(advertised)
+    }
+
     pub(super) fn own_config(&self, name: &str, others: &[Url]) -> Result<MemberConfig, Error> {
-        let address = address_of(&self.own_urls[0])?;
+        let address = self.own_address(others.is_empty())?;
         let mut member = MemberConfig::new(name, Some(address.clone()), Some(address));
         member.bind = Some(self.bind_for(&texts(others)));
         Ok(member)
@@ -192,7 +172,13 @@ impl Start<'_> {
 
     /// Returns what the later starts of a new member need.
     pub(super) fn saved(&self, name: String, others: &[Url]) -> Saved {
-        Saved { name, own_urls: texts(&self.own_urls), urls_of_others: texts(others), ..default() }
+        self.with_own_urls(Saved { name, urls_of_others: texts(others), ..default() })
+    }
+
+    fn with_own_urls(&self, saved: Saved) -> Saved {
+        let given = &self.options.initial_advertise_peer_urls;
+        let advertised = if given.is_empty() { saved.advertised } else { texts(given) };
+        Saved { own_urls: texts(&self.own_urls), advertised, ..saved }
     }
 
     /// Returns what the operator must do before this member can be in the cluster of these peers.
@@ -265,9 +251,9 @@ impl Start<'_> {
 
     /// Brings the folder up to date with the options that count at each start.
     fn resume(self, folder: Folder, listeners: Vec<Listener>) -> Result<Prepared, Error> {
-        let mut saved = Saved { own_urls: texts(&self.own_urls), ..folder.load()? };
+        let mut saved = self.with_own_urls(folder.load()?);
         let bind = self.bind_for(&saved.urls_of_others);
-        let address = address_of(&self.own_urls[0])?;
+        let address = self.own_address(saved.urls_of_others.is_empty())?;
         let mut config = folder.load_config()?;
         for role in [RoleKind::Leader, RoleKind::Acceptor] {
             config.set_address(&saved.name, role, address.clone());
@@ -289,6 +275,7 @@ impl Start<'_> {
             format!("--leader={address}"),
             format!("--acceptor={address}"),
             format!("--bind={bind}"),
+            format!("--bind-port={}", self.bind.port()),
         ];
         let mut for_node =
             vec![saved.name.clone().into(), "--config".into(), folder.config_file().into()];
@@ -331,14 +318,14 @@ impl Start<'_> {
         Ok(Some(Arc::new(folder.load_own_key(&Places(saved.places.clone()))?)))
     }
 
-    /// Returns where the member listens for UDP. It dials from there too, which needs all addresses if a peer has the other
+    /// Returns where the member listens for UDP. It dials from there too, which needs all addresses if a member has the other
     /// version of IP.
     fn bind_for(&self, urls_of_others: &[String]) -> IpAddr {
-        let ips = urls_of_others
-            .iter()
-            .filter_map(|url| url.parse::<Url>().ok()?.bare_host().parse().ok());
-        let is_mixed = ips.into_iter().any(|ip: IpAddr| ip.is_ipv6() != self.bind.is_ipv6());
-        if is_mixed { Ipv6Addr::UNSPECIFIED.into() } else { self.bind }
+        let others = urls_of_others.iter().filter_map(|url| url.parse::<Url>().ok());
+        let mut ips =
+            others.chain([self.own_urls[0].clone()]).filter_map(|url| url.bare_host().parse().ok());
+        let is_mixed = ips.any(|ip: IpAddr| ip.is_ipv6() != self.bind.is_ipv6());
+        if is_mixed { Ipv6Addr::UNSPECIFIED.into() } else { self.bind.ip() }
     }
 
     fn warnings(&self, bind: IpAddr, listeners: &[Listener]) -> Vec<String> {
@@ -347,10 +334,10 @@ impl Start<'_> {
         if let Some(certificates) = &self.certificates {
             warnings.extend(certificates.acceptor.warnings());
         }
-        if bind != self.bind {
+        if bind != self.bind.ip() {
             warnings.push(format!(
                 "a peer has another version of IP, so this member uses UDP port {} at all its addresses",
-                own.port
+                self.bind.port()
             ));
         }
         if !own.is_tls && (self.options.tls.has_guards() || self.options.tls.is_automatic()) {
@@ -358,7 +345,22 @@ impl Start<'_> {
                 "the options for the TLS of peers have no effect: no peer URL has https".into(),
             );
         }
-        if self.own_urls.len() > 1 || (listeners.len() > 1 && !self.bind.is_unspecified()) {
+        if own.is_tls && self.certificates.is_none() && self.options.tls.has_guards() {
+            warnings.push(
+                "with --peer-auto-tls, no certificate of a peer is checked, as at etcd: members learn each other's keys"
+                    .into(),
+            );
+        }
+        if own.is_tls && self.options.tls.trusts_system() {
+            warnings.push(
+                "without --peer-trusted-ca-file, whoever has a certificate of a public authority may act as a member".into(),
+            );
+        }
+        for url in &self.unused_urls {
+            warnings
+                .push(format!("{url} is not served: peers reach this member by {}", own.scheme()));
+        }
+        if self.own_urls.len() > 1 || (listeners.len() > 1 && !self.bind.ip().is_unspecified()) {
             warnings.push(format!(
                 "peers reach this member only at {own}, and not at its other peer URLs"
             ));

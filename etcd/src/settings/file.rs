@@ -3,20 +3,28 @@
 //! Most keys are the names of flags. The parser's events are used in place of its tree, because a value must stay the text
 //! that it is: a name such as `007` is no number.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
+use std::ops::Range;
 use std::path::Path;
 
 use yaml_rust2::parser::{Event, Parser};
 use yaml_rust2::scanner::TScalarStyle;
 
 use super::given::{Given, Origin, nearest};
+use super::go;
 use super::table::{self, Kind};
 
 const MAX_BYTES: u64 = 1 << 20;
+/// The memory that aliases may add, in bytes.
+const MAX_REPEATED: usize = 1 << 20;
+/// The most merged mappings within each other.
+const MAX_MERGES: u32 = 16;
 
 /// The keys whose flag has another name than the rule of their section gives.
-const RENAMED: [(&str, &str); 6] = [
+const RENAMED: [(&str, &str); 7] = [
+    ("client-transport-security.allowed-cn", "client-cert-allowed-cn"),
     ("client-transport-security.allowed-hostname", "client-cert-allowed-hostname"),
     ("peer-transport-security.allowed-hostname", "peer-cert-allowed-hostname"),
     ("peer-transport-security.allowed-cn", "peer-cert-allowed-cn"),
@@ -61,11 +69,11 @@ pub fn parse(bytes: &[u8]) -> Result<Contents, String> {
     if text.contains('\0') {
         return Err("it has null bytes: save it as UTF-8".into());
     }
-    let mut reader =
-        Reader { parser: Parser::new_from_str(&text), line: 1, contents: Contents::default() };
+    let events = events_of(&text)?.into_iter();
+    let mut reader = Reader { events, line: 1, merges: 0, contents: Contents::default() };
     let mut has_settings = false;
     loop {
-        match reader.next()? {
+        match reader.next() {
             Event::StreamEnd => return Ok(reader.contents),
             Event::StreamStart | Event::DocumentStart | Event::DocumentEnd => {}
             Event::Scalar(text, style, ..) if is_null(&text, style) => {}
@@ -81,25 +89,73 @@ pub fn parse(bytes: &[u8]) -> Result<Contents, String> {
     }
 }
 
+/// Returns each event with its line. An alias is replaced by the events of its anchor.
+fn events_of(text: &str) -> Result<Vec<(Event, usize)>, String> {
+    let mut parser = Parser::new_from_str(text);
+    let mut events: Vec<(Event, usize)> = Vec::new();
+    let mut anchors: BTreeMap<usize, Range<usize>> = BTreeMap::new();
+    let mut open = Vec::new();
+    let mut repeated = 0;
+    loop {
+        let (event, place) = parser
+            .next_token()
+            .map_err(|why| format!("line {}: {}", why.marker().line(), why.info()))?;
+        let line = place.line();
+        match event {
+            Event::Alias(anchor) => {
+                let parts = anchors.get(&anchor).cloned();
+                let parts =
+                    parts.ok_or(format!("line {line}: an alias is within its own anchor"))?;
+                for (part, _) in &events[parts.clone()] {
+                    repeated += size_of::<Event>()
+                        + if let Event::Scalar(text, ..) = part { text.len() } else { 0 };
+                }
+                if repeated > MAX_REPEATED {
+                    return Err(format!("line {line}: aliases repeat more than 1 MiB"));
+                }
+                events.extend_from_within(parts);
+                continue;
+            }
+            Event::Scalar(_, _, anchor, _) => {
+                anchors.insert(anchor, events.len()..events.len() + 1);
+            }
+            Event::MappingStart(anchor, _) | Event::SequenceStart(anchor, _) => {
+                open.push((anchor, events.len()));
+            }
+            Event::MappingEnd | Event::SequenceEnd => {
+                anchors.extend(open.pop().map(|(anchor, start)| (anchor, start..events.len() + 1)));
+            }
+            Event::StreamEnd => return Ok(events),
+            _ => {}
+        }
+        events.push((event, line));
+    }
+}
+
+/// Returns the whole number that YAML 1.1 reads in this text. Helm writes large ones as `8.589934592e+09`.
+fn whole_number(text: &str) -> Option<i128> {
+    let float = || text.replace('_', "").parse::<f64>().ok().filter(|it| it.fract() == 0.0);
+    go::integer(text).ok().or_else(|| Some(float()? as i128))
+}
+
 fn is_null(text: &str, style: TScalarStyle) -> bool {
     style == TScalarStyle::Plain && matches!(text, "" | "~" | "null" | "Null" | "NULL")
 }
 
-struct Reader<'a> {
-    parser: Parser<std::str::Chars<'a>>,
+struct Reader {
+    events: std::vec::IntoIter<(Event, usize)>,
     /// The line of the last event.
     line: usize,
+    /// The merged mappings that are being read.
+    merges: u32,
     contents: Contents,
 }
 
-impl Reader<'_> {
-    fn next(&mut self) -> Result<Event, String> {
-        let (event, place) = self
-            .parser
-            .next_token()
-            .map_err(|why| format!("line {}: {}", why.marker().line(), why.info()))?;
-        self.line = place.line();
-        Ok(event)
+impl Reader {
+    fn next(&mut self) -> Event {
+        let (event, line) = self.events.next().unwrap_or((Event::StreamEnd, self.line));
+        self.line = line;
+        event
     }
 
     fn error(&self, why: &str) -> String {
@@ -109,13 +165,17 @@ impl Reader<'_> {
     /// Reads the rest of a mapping: the whole file, or one of the [`SECTIONS`].
     fn read_keys(&mut self, section: Option<(&str, &str)>) -> Result<(), String> {
         loop {
-            let key = match self.next()? {
+            let key = match self.next() {
                 Event::MappingEnd => return Ok(()),
                 // As at etcd, the case of a key does not matter.
                 Event::Scalar(key, ..) => key.to_lowercase(),
                 _ => return Err(self.error("the name of a setting must be text")),
             };
-            let value = self.next()?;
+            let value = self.next();
+            if key == "<<" {
+                self.merge(section, value)?;
+                continue;
+            }
             let inner = SECTIONS.into_iter().find(|(name, _)| section.is_none() && *name == key);
             match (inner, section) {
                 (Some(_), _) if matches!(value, Event::MappingStart(..)) => {
@@ -133,31 +193,42 @@ impl Reader<'_> {
         }
     }
 
+    /// Reads the value of the key `<<`, whose keys count as those of the mapping around it.
+    fn merge(&mut self, section: Option<(&str, &str)>, first: Event) -> Result<(), String> {
+        if !matches!(first, Event::MappingStart(..)) || self.merges == MAX_MERGES {
+            return Err(self.error("these keys cannot be merged: write them out"));
+        }
+        self.merges += 1;
+        self.read_keys(section)?;
+        self.merges -= 1;
+        Ok(())
+    }
+
     /// Reads the value of a key, which begins with the event `first`.
     fn read_setting(&mut self, key: String, flag: &str, first: Event) -> Result<(), String> {
         let flag =
             RENAMED.iter().find(|(renamed, _)| *renamed == key).map_or(flag, |(_, flag)| flag);
-        let Some((group, entry)) = table::entries().find(|(_, entry)| entry.name == flag) else {
-            return self.on_unknown(&key, first);
-        };
+        // etcd reads this only in the section for peers. Here it would admit more of them.
+        let is_misplaced = flag.ends_with("skip-client-san-verification") && !key.contains('.');
+        let found = table::entries().find(|(_, entry)| entry.name == flag && !is_misplaced);
+        let Some((group, entry)) = found else { return self.on_unknown(&key, first) };
         if flag == "auth-token"
             && matches!(&first, Event::Scalar(text, style, ..) if is_null(text, *style))
         {
             // At etcd, null leaves the default, while an empty text switches passwords off.
             return Ok(());
         }
-        let mut value = self.read_value(first)?;
-        if matches!(entry.kind, Kind::Switch(_)) {
-            // etcd reads YAML 1.1, which has more words for booleans than Go's flags.
-            match value.to_lowercase().as_str() {
-                "y" | "yes" | "on" => value = "true".into(),
-                "n" | "no" | "off" => value = "false".into(),
-                _ => {}
-            }
-        } else if flag.ends_with("watch-progress-notify-interval") && value.parse::<u64>().is_ok() {
-            // In the file, etcd takes a duration only as a number of nanoseconds.
-            value.push_str("ns");
-        }
+        let is_plain = matches!(first, Event::Scalar(_, TScalarStyle::Plain, ..));
+        let text = self.read_value(first)?;
+        let value =
+            match (&entry.kind, &*text.to_lowercase(), whole_number(&text).filter(|_| is_plain)) {
+                // etcd reads YAML 1.1, which has more words for booleans than Go's flags.
+                (Kind::Switch(_), "y" | "yes" | "on", _) => "true".into(),
+                (Kind::Switch(_), "n" | "no" | "off", _) => "false".into(),
+                (Kind::Number, _, Some(number)) => number.to_string(),
+                (Kind::Duration, _, Some(number)) => format!("{number}ns"),
+                _ => text,
+            };
         let option = Given { group, entry, origin: Origin::File(key), value: value.into() };
         let Contents { options, warnings } = &mut self.contents;
         if let Some(place) = options.iter().position(|earlier| earlier.name() == option.name()) {
@@ -175,14 +246,8 @@ impl Reader<'_> {
     }
 
     fn on_unknown(&mut self, key: &str, first: Event) -> Result<(), String> {
-        if key == "<<" || key.ends_with(".<<") {
-            return Err(self.error("keys cannot be merged: write them out"));
-        }
-        if key == "client-transport-security.allowed-cn" {
-            if self.read_value(first)?.is_empty() {
-                return Ok(());
-            }
-            let why = "allowed-cn is not checked for clients, so others would be admitted. Take allowed-hostname, or users";
+        if key == "clienttlsinfo" || key == "peertlsinfo" {
+            let why = "etcd takes checks of certificates from this key, by accident. Write them as the keys of their flags";
             return Err(self.error(why));
         }
         self.skip(first)?;
@@ -210,7 +275,7 @@ impl Reader<'_> {
         }
         let mut items = Vec::new();
         loop {
-            match self.next()? {
+            match self.next() {
                 Event::SequenceEnd => return Ok(items.join(",")),
                 item => items.push(self.text_of(item)?),
             }
@@ -221,7 +286,6 @@ impl Reader<'_> {
         match event {
             Event::Scalar(text, style, ..) if is_null(&text, style) => Ok(String::new()),
             Event::Scalar(text, ..) => Ok(text.trim_end_matches('\n').to_owned()),
-            Event::Alias(_) => Err(self.error("an alias cannot be used: write its value out")),
             _ => Err(self.error("the value must be text, or a list of texts")),
         }
     }
@@ -239,7 +303,7 @@ impl Reader<'_> {
             if depth == 0 {
                 return Ok(());
             }
-            event = self.next()?;
+            event = self.next();
         }
     }
 }

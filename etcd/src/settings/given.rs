@@ -65,11 +65,19 @@ impl Given {
 /// Splits arguments into etcd's flags and all others. As in Go, a flag has one dash or two, and of several with the
 /// same name only the last counts.
 pub fn flags(arguments: Vec<OsString>) -> Result<(Vec<Given>, Vec<OsString>), String> {
-    some_flags(arguments, |_| true)
+    let (mut flags, mut others) = split(arguments, |_| true)?;
+    // synod has an option of this name too, whose value is an address.
+    let is_address = |it: &mut Given| {
+        it.name() == "metrics" && it.value.as_bytes().last().is_some_and(u8::is_ascii_digit)
+    };
+    for Given { value, .. } in flags.extract_if(.., is_address) {
+        others.splice(..0, ["--metrics".into(), value]);
+    }
+    Ok((flags, others))
 }
 
-/// Like [`flags`], but leaves etcd's flags that are not wanted among the others.
-pub fn some_flags(
+/// Splits arguments into those of etcd's flags that are wanted, and all others.
+pub fn split(
     arguments: Vec<OsString>,
     is_wanted: fn(&Entry) -> bool,
 ) -> Result<(Vec<Given>, Vec<OsString>), String> {
@@ -94,19 +102,13 @@ pub fn some_flags(
             (Some(value), _) => value.to_owned(),
             (None, Kind::Switch(_)) => "true".into(),
             // After `--name $UNSET`, the next flag would otherwise be lost.
-            (None, Kind::Text(_)) => arguments
+            (None, _) => arguments
                 .next_if(|next| !next.as_bytes().starts_with(b"--") && flag(next).is_none())
                 .ok_or_else(missing)?,
         };
         let given = Given { group, entry, origin: Origin::Flag, value };
         flags.retain(|earlier| earlier.name() != given.name());
         flags.push(given);
-    }
-    // synod has an option of this name too, whose value is an address.
-    let is_address =
-        |it: &mut Given| it.name() == "metrics" && it.value != "basic" && it.value != "extensive";
-    for Given { value, .. } in flags.extract_if(.., is_address) {
-        others.splice(..0, ["--metrics".into(), value]);
     }
     Ok((flags, others))
 }

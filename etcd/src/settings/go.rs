@@ -10,8 +10,32 @@ pub fn boolean(text: &str) -> Result<bool, &'static str> {
     }
 }
 
-/// Parses a duration of Go, such as `1h30m` or `.5s`.
+/// Parses an integer of Go, such as `-1`, `0x800` or `1_000`. After a leading zero it is octal.
+pub fn integer<T: TryFrom<i128>>(text: &str) -> Result<T, &'static str> {
+    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let digits = unsigned.replace('_', "").to_ascii_lowercase();
+    let (radix, digits) = match digits.as_bytes() {
+        [b'0', b'x', ..] => (16, &digits[2..]),
+        [b'0', b'o', ..] => (8, &digits[2..]),
+        [b'0', b'b', ..] => (2, &digits[2..]),
+        [b'0', ..] => (8, &*digits),
+        _ => (10, &*digits),
+    };
+    let size = u64::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'));
+    let size = i128::from(size.ok_or("take a whole number")?);
+    T::try_from(if text.starts_with('-') { -size } else { size }).map_err(|_| "it is out of range")
+}
+
+/// Parses a count or a size. etcd takes 64 bits, but all beyond 32 mean the same.
+pub fn count(text: &str) -> Result<u32, &'static str> {
+    Ok(integer::<u64>(text)?.try_into().unwrap_or(u32::MAX))
+}
+
+/// Parses a duration of Go, such as `1h30m` or `.5s`. etcd's options take a negative one for zero.
 pub fn duration(text: &str) -> Result<Duration, &'static str> {
+    if let Some(positive) = text.strip_prefix('-').filter(|rest| !rest.starts_with(['-', '+'])) {
+        return duration(positive).map(|_| Duration::ZERO);
+    }
     if text.trim_prefix('+') == "0" {
         return Ok(Duration::ZERO);
     }

@@ -18,11 +18,11 @@ use synod::MemberConfig;
 
 use self::folders::Named;
 use self::given::{Given, Origin, Variables};
-use self::table::Rule;
+use self::table::{Entry, Rule};
 use crate::Error;
 use crate::data_dir::{self, config_of_one, store_with_peers};
 use crate::database::restored::Restored;
-use crate::options::Options;
+use crate::options::{Options, Version};
 use crate::peers::options::PeerOptions;
 
 const SEVERAL_MEMBERS: &str = "the folder has a cluster of one that was founded without peer URLs, so each member would \
@@ -32,7 +32,12 @@ const SEVERAL_MEMBERS: &str = "the folder has a cluster of one that was founded 
 pub const DEFAULT_DATA_DIR: &str = "default.synod";
 
 /// The options without which more clients are admitted.
-const GUARDS: [&str; 3] = ["trusted-ca-file", "client-crl-file", "client-cert-allowed-hostname"];
+const GUARDS: [&str; 4] = [
+    "trusted-ca-file",
+    "client-crl-file",
+    "client-cert-allowed-hostname",
+    "client-cert-allowed-cn",
+];
 
 /// Each of these options gives a new member a peer URL. Without any, it takes no port but that for clients.
 const OF_PEERS: [&str; 4] =
@@ -57,6 +62,8 @@ pub struct Settings {
     for_peers: Vec<OsString>,
     /// The arguments for synod's own command line: those that are not etcd's, and translations such as `--log`.
     pub others: Vec<OsString>,
+    /// The value of `--log-outputs`.
+    pub log_outputs: Option<String>,
     warnings: Vec<String>,
     has_extensive_metrics: bool,
     data_dir: Option<Named>,
@@ -84,6 +91,7 @@ impl Settings {
             for_clients: Vec::new(),
             for_peers: Vec::new(),
             others,
+            log_outputs: None,
             warnings: given::unknown_variables(&variables),
             has_extensive_metrics: false,
             data_dir: None,
@@ -121,10 +129,7 @@ impl Settings {
     /// Returns the options in etcd's configuration file. As at etcd, flags and variables then do not count, so a member
     /// gets the folder and the peers that etcd had.
     fn read_file(&mut self, file: &Given, others: &[Given]) -> Result<Vec<Given>, String> {
-        let path = Path::new(&file.value);
-        let mut contents = file::read(path)
-            .map_err(|why| format!("{} {}: {why}", file.label(), path.display()))?;
-        contents.options.retain(Given::counts);
+        let contents = read_file(file)?;
         self.warnings.extend(contents.warnings);
         let in_file = |name| contents.options.iter().find(|own| own.name() == name);
         // The operator may rely on an option that the file overrules.
@@ -147,7 +152,10 @@ impl Settings {
             if in_file(other.name()).is_none_or(|own| own.value != other.value) {
                 self.warn(
                     other,
-                    &format!("with {}, etcd's options are read only from that file", file.label()),
+                    &format!(
+                        "with {}, etcd's options are read only from that file. Write it there",
+                        file.label()
+                    ),
                 );
             }
         }
@@ -166,6 +174,7 @@ impl Settings {
             Rule::Obey => self.for_clients.push(flag(option.name(), &option.value)),
             Rule::LogLevel => self.set_log_level(&option, &value, variables),
             Rule::LogFormat => self.set_log_format(&option, &value),
+            Rule::LogOutputs => self.log_outputs = Some(value),
             Rule::Metrics if value == "basic" || value == "extensive" => {
                 self.has_extensive_metrics = value == "extensive";
             }
@@ -265,15 +274,17 @@ impl Settings {
     }
 
     pub fn peer_options(&self) -> Result<PeerOptions, Error> {
-        parse(&self.for_peers)
+        parse(&self.for_peers).map(PeerOptions::without_default_list)
+    }
+
+    /// Returns the folder of the member with peers that has this name.
+    pub fn folder_of_peer(&self, name: &str) -> PathBuf {
+        self.data_dir.as_ref().map_or_else(|| default_of_etcd(name.as_ref()), |it| it.path.clone())
     }
 
     /// Returns the folder of a member with peers, and what etcd's tool has restored there for its first start.
     pub fn check_peer(&mut self, name: &str) -> Result<(PathBuf, Option<Restored>), Error> {
-        let folder = self
-            .data_dir
-            .as_ref()
-            .map_or_else(|| default_of_etcd(name.as_ref()), |it| it.path.clone());
+        let folder = self.folder_of_peer(name);
         self.warn_of_other_config(&folder, &store_with_peers(&folder).config_file());
         // Beside a store that has never had the guard, etcd's files may have lain unused for months.
         let is_new = !data_dir::has_store(&folder)
@@ -400,24 +411,69 @@ fn parse<T: Args + FromArgMatches>(flags: &[OsString]) -> Result<T, Error> {
     Ok(T::from_arg_matches(&command.try_get_matches_from(flags)?)?)
 }
 
-/// Takes the certificates of peers out of the arguments of a tool, such as `status`, or finds them among the variables.
+/// Takes the certificates of peers out of the arguments of a tool, such as `status`, or finds them among the variables
+/// or in the configuration file.
 /// Returns the other arguments too.
 pub fn peer_options_of_tool(
     arguments: Vec<OsString>,
     variables: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Result<(PeerOptions, Vec<OsString>), Error> {
-    let is_wanted =
-        |option: &Given| option.group.rule == Rule::Peer && option.name().starts_with("peer-");
-    let (mut options, others) =
-        given::some_flags(arguments, |entry| entry.name.starts_with("peer-"))?;
-    for variable in given::variables(&given::non_empty(variables)).filter(is_wanted) {
-        if options.iter().all(|option| option.name() != variable.name()) {
+    let is_wanted = |entry: &Entry| {
+        let is_idle = matches!(entry.name, "peer-heartbeat-interval" | "peer-election-timeout");
+        entry.name == "config-file"
+            || (entry.name.trim_prefix("experimental-").starts_with("peer-") && !is_idle)
+    };
+    let (mut options, others) = some_options(arguments, variables, is_wanted)?;
+    if let Some(file) = options.iter().find(|option| option.group.rule == Rule::ConfigFile) {
+        options = read_file(file)?.options;
+        options.retain(|option| is_wanted(option.entry) && option.group.rule == Rule::Peer);
+    }
+    Ok((parse(&flags(&options))?, others))
+}
+
+fn read_file(option: &Given) -> Result<file::Contents, String> {
+    let path = Path::new(&option.value);
+    let mut contents =
+        file::read(path).map_err(|why| format!("{} {}: {why}", option.label(), path.display()))?;
+    contents.options.retain(Given::counts);
+    Ok(contents)
+}
+
+fn flags(options: &[Given]) -> Vec<OsString> {
+    options.iter().map(|option| flag(option.name(), &option.value)).collect()
+}
+
+/// Returns the wanted options among arguments and variables, and the other arguments.
+fn some_options(
+    arguments: Vec<OsString>,
+    variables: impl IntoIterator<Item = (OsString, OsString)>,
+    is_wanted: fn(&Entry) -> bool,
+) -> Result<(Vec<Given>, Vec<OsString>), String> {
+    let (mut options, others) = given::split(arguments, is_wanted)?;
+    for variable in given::variables(&given::non_empty(variables)) {
+        if is_wanted(variable.entry)
+            && options.iter().all(|option| option.name() != variable.name())
+        {
             options.push(variable);
         }
     }
-    let flags: Vec<OsString> =
-        options.iter().map(|option| flag(option.name(), &option.value)).collect();
-    Ok((parse(&flags)?, others))
+    Ok((options, others))
+}
+
+/// Returns the version of etcd that a member with these flags and variables would tell its clients. It reads no other option,
+/// and no file.
+pub fn advertised_version(
+    arguments: Vec<OsString>,
+    variables: impl IntoIterator<Item = (OsString, OsString)>,
+) -> Result<Version, Error> {
+    let (options, _) =
+        some_options(arguments, variables, |entry| entry.name == "advertise-version")?;
+    Ok(parse::<Options>(&flags(&options))?.limits.advertise_version)
+}
+
+/// Returns the arguments that are no options of etcd.
+pub fn without_flags_of_etcd(arguments: Vec<OsString>) -> Result<Vec<OsString>, String> {
+    given::split(arguments, |_| true).map(|(_, others)| others)
 }
 
 /// Returns `--name=value`, in which the value may begin with a dash.

@@ -13,6 +13,8 @@ pub enum Rule {
     LogLevel,
     /// It is passed on as `--log-format`.
     LogFormat,
+    /// It names the [`LogOutputs`](crate::log_outputs::LogOutputs).
+    LogOutputs,
     /// It says whether the metrics have the times of calls.
     Metrics,
     /// The file that it names takes the place of all other options.
@@ -59,6 +61,9 @@ pub enum Kind {
     Switch(bool),
     /// An option with a value. It holds the values that describe what synod-etcd does anyway.
     Text(&'static [&'static str]),
+    /// The configuration file spells these two otherwise than a flag. Only options that are obeyed need them.
+    Number,
+    Duration,
 }
 
 impl Entry {
@@ -67,6 +72,7 @@ impl Entry {
         match self.kind {
             Kind::Switch(met) => go::boolean(value) == Ok(met),
             Kind::Text(met) => met.contains(&value),
+            Kind::Number | Kind::Duration => false,
         }
     }
 
@@ -82,6 +88,14 @@ pub fn entries() -> impl Iterator<Item = (&'static Group, &'static Entry)> {
 
 const fn text(name: &'static str) -> Entry {
     Entry { name, kind: Kind::Text(&[]) }
+}
+
+const fn number(name: &'static str) -> Entry {
+    Entry { name, kind: Kind::Number }
+}
+
+const fn duration(name: &'static str) -> Entry {
+    Entry { name, kind: Kind::Duration }
 }
 
 const fn unless(name: &'static str, met: &'static [&'static str]) -> Entry {
@@ -103,10 +117,13 @@ pub const TABLE: &[Group] = &[
         reason: "",
         entries: &[
             text("listen-client-urls"),
+            text("listen-client-http-urls"),
             text("advertise-client-urls"),
             text("listen-metrics-urls"),
             text("cert-file"),
             text("key-file"),
+            switch("auto-tls", false),
+            number("self-signed-cert-validity"),
             text("trusted-ca-file"),
             switch("client-cert-auth", false),
             text("client-crl-file"),
@@ -115,23 +132,30 @@ pub const TABLE: &[Group] = &[
             text("tls-max-version"),
             text("cipher-suites"),
             text("auto-compaction-mode"),
-            text("auto-compaction-retention"),
-            text("quota-backend-bytes"),
-            text("max-request-bytes"),
-            text("max-txn-ops"),
-            text("max-concurrent-streams"),
-            text("watch-progress-notify-interval"),
-            text("experimental-watch-progress-notify-interval"),
+            number("auto-compaction-retention"),
+            number("quota-backend-bytes"),
+            number("max-request-bytes"),
+            number("max-txn-ops"),
+            number("max-concurrent-streams"),
+            duration("watch-progress-notify-interval"),
+            duration("experimental-watch-progress-notify-interval"),
             text("auth-token"),
-            text("auth-token-ttl"),
-            text("bcrypt-cost"),
+            number("auth-token-ttl"),
+            number("bcrypt-cost"),
+            text("host-whitelist"),
+            switch("enable-grpc-gateway", true),
+            duration("grpc-keepalive-interval"),
+            duration("grpc-keepalive-timeout"),
+            // etcd has this only in its file.
+            text("client-cert-allowed-cn"),
             // etcd lacks these two.
-            text("max-response-bytes"),
+            number("max-response-bytes"),
             text("advertise-version"),
         ],
     },
     Group { rule: Rule::LogLevel, reason: "", entries: &[text("log-level")] },
     Group { rule: Rule::LogFormat, reason: "", entries: &[text("log-format")] },
+    Group { rule: Rule::LogOutputs, reason: "", entries: &[text("log-outputs")] },
     Group { rule: Rule::Metrics, reason: "take basic or extensive", entries: &[text("metrics")] },
     Group {
         rule: Rule::ConfigFile,
@@ -174,12 +198,6 @@ pub const TABLE: &[Group] = &[
         rule: Rule::Refuse,
         reason: "synod-etcd is no proxy, and would serve a store of its own",
         entries: &[unless("proxy", &["off"])],
-    },
-    Group {
-        rule: Rule::Refuse,
-        reason: "synod-etcd serves a request whatever host it names. It refuses all requests from web pages, and \
-                 --trusted-ca-file keeps out other clients",
-        entries: &[unless("host-whitelist", &["*"])],
     },
     Group {
         rule: Rule::Warn,
@@ -242,7 +260,7 @@ pub const TABLE: &[Group] = &[
     Group {
         rule: Rule::Peer,
         reason: "without peer URLs, elections follow [timing] in the cluster's file",
-        entries: &[text("heartbeat-interval"), text("election-timeout")],
+        entries: &[number("heartbeat-interval"), number("election-timeout")],
     },
     Group {
         rule: Rule::Warn,
@@ -251,7 +269,7 @@ pub const TABLE: &[Group] = &[
     },
     Group {
         rule: Rule::Warn,
-        reason: "snapshots and journals follow `snapshot` under [limits] in the cluster's file",
+        reason: "a member trims its log by itself, by the size of the entries",
         entries: &[
             text("snapshot-count"),
             text("max-snapshots"),
@@ -307,19 +325,13 @@ pub const TABLE: &[Group] = &[
     },
     Group {
         rule: Rule::Warn,
-        reason: "gRPC and JSON are both served at --listen-client-urls, to the same clients",
-        entries: &[text("listen-client-http-urls"), switch("enable-grpc-gateway", true)],
+        reason: "a client may ping as often as it likes",
+        entries: &[text("grpc-keepalive-min-time")],
     },
     Group {
         rule: Rule::Warn,
-        reason: "synod-etcd has fixed settings for sockets and pings",
-        entries: &[
-            text("grpc-keepalive-min-time"),
-            text("grpc-keepalive-interval"),
-            text("grpc-keepalive-timeout"),
-            switch("socket-reuse-port", false),
-            switch("socket-reuse-address", true),
-        ],
+        reason: "a member shares its ports with nobody, and takes them again at once after a restart",
+        entries: &[switch("socket-reuse-port", false), switch("socket-reuse-address", true)],
     },
     Group {
         rule: Rule::Warn,
@@ -328,20 +340,14 @@ pub const TABLE: &[Group] = &[
     },
     Group {
         rule: Rule::Warn,
-        reason: "a member shows only --cert-file, and creates no certificates",
-        entries: &[
-            switch("auto-tls", false),
-            text("self-signed-cert-validity"),
-            text("client-cert-file"),
-            text("client-key-file"),
-        ],
+        reason: "a member does not call itself, so it shows only --cert-file",
+        entries: &[text("client-cert-file"), text("client-key-file")],
     },
     Group {
         rule: Rule::Warn,
-        reason: "the log goes to the standard error, as --log-level and --log-format say",
+        reason: "the log has few lines, and no settings but its level, format and outputs. logrotate can truncate its file",
         entries: &[
-            text("logger"),
-            unless("log-outputs", &["default", "stderr"]),
+            unless("logger", &["zap"]),
             switch("enable-log-rotation", false),
             text("log-rotation-config-json"),
             text("warning-apply-duration"),

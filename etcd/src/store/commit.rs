@@ -43,6 +43,8 @@ struct Summary {
     /// redb makes its last commit durable when it is closed, also if a failure has cut a command short.
     #[prost(bool, tag = 8)]
     is_partial: bool,
+    #[prost(uint64, tag = 9)]
+    keys: u64,
 }
 
 /// An empty store without a file.
@@ -105,6 +107,7 @@ impl Store {
         snapshot::load_head(self, summary.head).ok_or(Damaged)?;
         self.keys.swept = summary.swept;
         self.keys.end = summary.end;
+        self.keys.count = summary.keys;
         self.keys.size = summary.size;
         self.keys.loaded = summary.loaded;
         self.keys.sweep(0);
@@ -148,6 +151,7 @@ impl Store {
             loaded: self.keys.loaded,
             leases: self.leases.count(),
             is_partial: self.is_partial,
+            keys: self.keys.count,
         };
         self.small.insert(SUMMARY, Bytes::from(summary.encode_to_vec()));
         if std::mem::take(&mut self.is_auth_recent) {

@@ -64,6 +64,8 @@ pub struct Keys {
     pub compacted: i64,
     /// Earlier revisions may be swept. It follows `compacted` a little later.
     pub kept: i64,
+    /// The number of keys that exist.
+    pub count: u64,
     /// What all versions count in the quota, in bytes.
     pub size: u64,
     /// The number of versions that were [loaded](Self::load). Members may differ in it.
@@ -85,6 +87,7 @@ impl Default for Keys {
             revision: 1,
             compacted: -1,
             kept: -1,
+            count: 0,
             size: 0,
             loaded: 0,
             swept_for: -1,
@@ -280,6 +283,7 @@ impl Keys {
                 self.by_lease.insert((new_lease, key.clone()), ());
             }
         }
+        self.count = (self.count + u64::from(new.is_some())).saturating_sub(old.is_some().into());
         match new {
             Some(entry) => self.live.insert(key, entry),
             None => self.live.remove(key),

@@ -10,6 +10,7 @@ use super::keys::Found;
 use super::span::Span;
 use super::{SWEPT_PER_PUT, Store, Trace};
 use crate::api::*;
+use crate::metrics::operations::Operations;
 
 /// The most keys that the comparisons of a write may examine. The member applies nothing else meanwhile.
 const MAX_COMPARED_KEYS: usize = 1_000_000;
@@ -19,13 +20,14 @@ struct Plan<'a> {
     trace: Trace,
     /// The operations of the chosen branches, with those of nested transactions in their places.
     ops: Vec<Op<'a>>,
+    operations: Operations,
 }
 
 impl Store {
     /// Answers a transaction that writes nothing.
     pub fn read(&self, txn: &TxnRequest, budget: &mut Budget) -> Result<TxnResponse> {
         let plan = self.plan(txn, budget)?;
-        self.answer(txn, &plan.trace, budget)
+        self.answer(txn, &plan.trace, budget).inspect(|_| plan.operations.count())
     }
 
     /// Chooses the branches, and checks their operations. A transaction is atomic, so nothing may fail after this.
@@ -36,7 +38,7 @@ impl Store {
             compacted: self.keys.compacted,
             ..default()
         };
-        let mut plan = Plan { trace, ops: Vec::new() };
+        let mut plan = Plan { trace, ops: Vec::new(), operations: default() };
         self.choose_branches(txn, &mut plan, budget)?;
         // The errors of puts come before those of ranges, as at etcd.
         for op in &plan.ops {
@@ -72,11 +74,18 @@ impl Store {
             succeeds = succeeds && self.holds(compare, budget)?;
         }
         plan.trace.branches.push(succeeds);
+        plan.operations.ranges += txn.compare.len() as u64;
         for op in txn.branch(succeeds) {
             match op {
-                Op::Txn(nested) => self.choose_branches(nested, plan, budget)?,
-                _ => plan.ops.push(op),
+                Op::Txn(nested) => {
+                    self.choose_branches(nested, plan, budget)?;
+                    continue;
+                }
+                Op::Put(_) => plan.operations.puts += 1,
+                Op::Delete(_) => plan.operations.deletes += 1,
+                Op::Range(_) => plan.operations.ranges += 1,
             }
+            plan.ops.push(op);
         }
         Ok(())
     }
@@ -107,7 +116,8 @@ impl Store {
 
     pub(super) fn execute(&mut self, txn: &TxnRequest) -> Result<Trace> {
         let mut budget = Budget { bytes: 0, keys: MAX_COMPARED_KEYS };
-        let Plan { mut trace, ops } = self.plan(txn, &mut budget)?;
+        let Plan { mut trace, ops, operations } = self.plan(txn, &mut budget)?;
+        operations.count();
         let revision = trace.revision + 1;
         for op in ops {
             match op {

@@ -2,20 +2,24 @@
 
 pub mod files;
 mod hosts;
+mod issuance;
+mod names;
+mod path;
 pub mod peers;
 mod policy;
+pub mod self_signed;
 mod verify;
 pub mod x509;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use synod::{HealthState, Reporter};
 use tokio::sync::watch;
 use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use tokio_rustls::rustls::server::NoServerSessionStorage;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
@@ -32,9 +36,19 @@ use crate::Error;
 /// The time between two readings of the files while no client connects.
 const PERIOD: Duration = Duration::from_secs(5);
 
-#[allow(deprecated, reason = "ring has no post-quantum key exchange, but builds in seconds")]
-fn provider() -> Arc<CryptoProvider> {
-    ring::default_provider().into()
+/// Returns the cryptography of TLS. It becomes the default of the process, from which QUIC takes the types of keys.
+fn provider() -> &'static Arc<CryptoProvider> {
+    static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+        let _ = aws_lc_rs::default_provider().install_default();
+        aws_lc_rs::default_provider().into()
+    });
+    &PROVIDER
+}
+
+/// Returns the file with the authorities that the system trusts. etcd takes those if `option` is missing.
+pub fn authorities_of_system(option: &str) -> Result<PathBuf, String> {
+    let file = openssl_probe::probe().cert_file;
+    file.ok_or_else(|| format!("this system trusts no authorities: name one with {option}"))
 }
 
 /// A chain of certificates, and the key of the first one.
@@ -47,6 +61,7 @@ struct Identity {
 impl Identity {
     fn parse([cert, key]: &[File; 2]) -> Result<Self, String> {
         let mut chain = Vec::new();
+        let mut public_key = Vec::new();
         for object in cert.objects(Kind::Certificate)? {
             if object.kind != Kind::Certificate {
                 continue;
@@ -54,7 +69,8 @@ impl Identity {
             let certificate = Certificate::parse(&object.der)
                 .ok_or_else(|| cert.error("a certificate is malformed"))?;
             if chain.is_empty() {
-                certificate.check_holder().map_err(|why| cert.error(why))?;
+                certificate.check_key().map_err(|why| cert.error(why))?;
+                public_key = certificate.public_key;
             }
             chain.push(CertificateDer::from(object.der));
         }
@@ -64,13 +80,12 @@ impl Identity {
                 continue;
             }
             let der = PrivateKeyDer::try_from(object.der.clone()).map_err(|why| key.error(why))?;
-            why = match CertifiedKey::from_der(chain.clone(), der, &provider()) {
-                Ok(certified) => {
-                    return Ok(Identity { certified: certified.into(), private_key: object.der });
+            why = match provider().key_provider.load_private_key(der) {
+                Ok(signer) if signer.public_key().is_some_and(|own| *own == *public_key) => {
+                    let certified = CertifiedKey::new(chain, signer).into();
+                    return Ok(Identity { certified, private_key: object.der });
                 }
-                Err(rustls::Error::InconsistentKeys(_)) => {
-                    "it is that of another certificate".into()
-                }
+                Ok(_) => "it is that of another certificate".into(),
                 Err(why) => why.to_string(),
             };
         }
@@ -88,7 +103,7 @@ pub fn connector(trusted: &Path, own: Option<(&Path, &Path)>) -> Result<TlsConne
 }
 
 fn connector_with(servers: Servers, own: Option<&Identity>) -> Result<TlsConnector, Error> {
-    let builder = ClientConfig::builder_with_provider(provider())
+    let builder = ClientConfig::builder_with_provider(Arc::clone(provider()))
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(servers));
@@ -117,7 +132,7 @@ pub fn explain(error: &io::Error) -> Option<String> {
 
 fn describe(error: &rustls::Error) -> String {
     // A peer whose key we cannot check does not show its certificate at all, so its type can only be guessed.
-    let keys = format!("its key must be of the type {SUPPORTED_KEYS}, and not P-521");
+    let keys = format!("its key must be of the type {SUPPORTED_KEYS}");
     match error {
         rustls::Error::InvalidCertificate(CertificateError::Other(why)) => why.to_string(),
         rustls::Error::NoCertificatesPresented => format!(
@@ -161,7 +176,7 @@ impl Parts {
         Some(Clients {
             trusted: Arc::clone(&self.trusted.as_ref()?.value),
             revoked: Revoked::of(self.revoked.as_ref()),
-            names: self.policy.client_cert_allowed_hostname.clone(),
+            names: self.policy.allowed_names(),
         })
     }
 
@@ -238,7 +253,7 @@ impl Acceptor {
     }
 
     /// Says that the certificate in use is about to expire, or has.
-    fn expiry(&self) -> Option<String> {
+    pub fn expiry(&self) -> Option<String> {
         let certificate =
             Certificate::parse(self.loaded().parts.identity.value.certified.cert.first()?)?;
         certificate.expiry_warning(Duration::from_secs(UnixTime::now().as_secs()))

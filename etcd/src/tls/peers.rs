@@ -14,11 +14,12 @@ use std::time::Duration;
 
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use webpki::EndEntityCert;
 
 use super::files::Watched;
 use super::hosts::Hosts;
-use super::verify::{PeerNames, Revoked, Servers, Trusted, Usage, has_name};
+use super::path::Usage;
+use super::verify::{AllowedNames, Revoked, Servers, Trusted};
+use super::x509::Certificate;
 use super::{Acceptor, Files, Identity, connector_with};
 use crate::Error;
 use crate::throttle::Throttle;
@@ -55,7 +56,7 @@ pub struct PeerCertificates {
     pub acceptor: Arc<Acceptor>,
     /// A copy, because the acceptor is locked while it reads files.
     contents: Mutex<Contents>,
-    names: Arc<PeerNames>,
+    names: Arc<AllowedNames>,
     checks_client_address: bool,
     hosts: Arc<Hosts>,
     refusals: Throttle,
@@ -84,7 +85,7 @@ impl PeerCertificates {
         let certificates = Arc::new(PeerCertificates {
             contents: Mutex::new(Contents::of(&acceptor, client.as_ref())),
             acceptor,
-            names: Arc::new(PeerNames { common: common_names, hosts: host_names }),
+            names: Arc::new(AllowedNames { common: common_names, hosts: host_names }),
             checks_client_address,
             hosts: Hosts::start()?,
             refusals: Throttle::default(),
@@ -123,25 +124,32 @@ impl PeerCertificates {
         connector_with(Servers { trusted, revoked, names: Arc::clone(&self.names) }, Some(&client))
     }
 
+    /// Fails if a peer with the same options would refuse this member at this address.
+    pub fn check_own(&self, address: IpAddr) -> Result<(), String> {
+        for is_client in [false, true] {
+            let (chain, _) = synod::Certificates::own(self, is_client);
+            self.check(&Vec::from_iter(chain.iter().map(Vec::as_slice)), address, is_client)?;
+        }
+        Ok(())
+    }
+
     fn check(&self, chain: &[&[u8]], address: IpAddr, is_client: bool) -> Result<(), String> {
         let chain: Vec<CertificateDer<'_>> = chain.iter().map(|der| (*der).into()).collect();
         let (own, intermediates) = chain.split_first().ok_or("it has shown no certificate")?;
         let Contents { trusted, revoked, .. } = self.contents();
         let usage = Usage { is_of_client: is_client, now: UnixTime::now() };
         let certificate = trusted.verify(own, intermediates, usage, &revoked)?;
-        self.names.check(&certificate, own)?;
-        let is_named_otherwise =
-            !certificate.has_alternative_names && !self.names.common.is_empty();
+        self.names.check(&certificate, "peer")?;
+        let is_named_otherwise = !certificate.names.has_machine() && !self.names.common.is_empty();
         if is_client && (!self.checks_client_address || is_named_otherwise) {
             return Ok(());
         }
         let hosts = self.hosts.names_of(address).into_iter().flat_map(ServerName::try_from);
-        if hosts.chain([address.into()]).any(|name| has_name(own, &name)) {
+        if hosts.chain([address.into()]).any(|name| certificate.names.cover(&name)) {
             return Ok(());
         }
         // The peer dials again, and a name may have this address by then.
-        let names = EndEntityCert::try_from(own).map_err(|why| why.to_string())?;
-        self.hosts.add(names.valid_dns_names());
+        self.hosts.add(certificate.names.hosts.iter().map(String::as_str));
         Err(format!("{certificate} names neither that address nor a host that is known to have it"))
     }
 }
@@ -166,6 +174,10 @@ impl synod::Certificates for PeerCertificates {
             self.refusals.warn(format_args!("the peer at {address} is refused: {why}{advice}"));
         }
         checked.is_ok()
+    }
+
+    fn public_key(&self, certificate: &[u8]) -> Option<Vec<u8>> {
+        Some(Certificate::parse(certificate)?.public_key)
     }
 
     fn generation(&self) -> u64 {

@@ -1,8 +1,7 @@
 //! etcd's options that narrow what TLS accepts: versions, cipher suites and the names of clients.
 
-use std::sync::Arc;
-
 use clap::{Args, ValueEnum};
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{
@@ -10,13 +9,17 @@ use tokio_rustls::rustls::{
 };
 
 use super::provider;
+use super::verify::AllowedNames;
 
 #[derive(Args, Clone, Debug, Default)]
 pub struct Policy {
     /// Serve only clients whose certificate has one of these names or addresses, separated by commas
     #[arg(long, value_name = "NAMES", env = "ETCD_CLIENT_CERT_ALLOWED_HOSTNAME")]
-    #[arg(value_delimiter = ',', value_parser = host_name, requires = "trusted_ca_file")]
-    pub client_cert_allowed_hostname: Vec<ServerName<'static>>,
+    #[arg(value_delimiter = ',', value_parser = host_name)]
+    client_cert_allowed_hostname: Vec<ServerName<'static>>,
+    /// Serve only clients whose certificate has one of these common names, separated by commas
+    #[arg(long, value_name = "NAMES", env = "ETCD_CLIENT_CERT_ALLOWED_CN", value_delimiter = ',')]
+    client_cert_allowed_cn: Vec<String>,
     /// The oldest version of TLS
     #[arg(long, value_name = "VERSION", env = "ETCD_TLS_MIN_VERSION")]
     tls_min_version: Option<Version>,
@@ -37,7 +40,8 @@ enum Version {
 }
 
 pub fn host_name(text: &str) -> Result<ServerName<'static>, &'static str> {
-    ServerName::try_from(text.trim().to_owned()).map_err(|_| "it is no host name and no IP address")
+    let bare = text.trim().trim_matches(['[', ']']);
+    ServerName::try_from(bare.to_owned()).map_err(|_| "it is no host name and no IP address")
 }
 
 /// Returns true if this is a name that Go has for the suite.
@@ -52,6 +56,22 @@ impl Policy {
         Policy { tls_min_version: Some(Version::Tls13), ..Policy::default() }
     }
 
+    pub(super) fn allowed_names(&self) -> AllowedNames {
+        AllowedNames {
+            common: self.client_cert_allowed_cn.clone(),
+            hosts: self.client_cert_allowed_hostname.clone(),
+        }
+    }
+
+    /// Returns the options that are given, and that matter only if clients show certificates.
+    pub fn guards(&self) -> impl Iterator<Item = &'static str> {
+        let options = [
+            ("--client-cert-allowed-hostname", !self.client_cert_allowed_hostname.is_empty()),
+            ("--client-cert-allowed-cn", !self.client_cert_allowed_cn.is_empty()),
+        ];
+        options.into_iter().filter_map(|(name, is_given)| is_given.then_some(name))
+    }
+
     /// As in Go, the list of suites does not apply to TLS 1.3.
     fn allows(&self, suite: &SupportedCipherSuite) -> bool {
         if suite.tls13().is_some() {
@@ -62,7 +82,7 @@ impl Policy {
     }
 
     pub(super) fn builder(&self) -> Result<ConfigBuilder<ServerConfig, WantsVerifier>, Error> {
-        let mut provider = Arc::unwrap_or_clone(provider());
+        let mut provider = CryptoProvider::clone(provider());
         provider.cipher_suites.retain(|suite| self.allows(suite));
         let mut versions = vec![&TLS13, &TLS12];
         versions.retain(|version| {

@@ -1,4 +1,4 @@
-//! What the checks need of certificates and revocation lists (RFC 5280), beyond what the crate webpki shows.
+//! What the checks need of certificates and revocation lists (RFC 5280).
 //!
 //! The crate x509-parser reads them. It leaves the meaning of a string's type to its caller.
 
@@ -6,8 +6,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use tokio_rustls::rustls::pki_types::SignatureVerificationAlgorithm;
+use webpki::RawPublicKeyEntity;
 use x509_parser::asn1_rs::{Any, Class, FromDer, Oid, Tag};
-use x509_parser::extensions::{ParsedExtension, X509Extension};
+use x509_parser::extensions::{GeneralSubtree, ParsedExtension, X509Extension};
 use x509_parser::num_bigint::BigUint;
 use x509_parser::oid_registry as oids;
 use x509_parser::prelude::{
@@ -15,6 +17,10 @@ use x509_parser::prelude::{
     X509Version,
 };
 use x509_parser::public_key::PublicKey;
+
+use super::issuance::Issuance;
+use super::names::{Constraints, Names};
+use super::provider;
 
 /// The extensions that may be critical.
 const KNOWN_EXTENSIONS: [Oid<'static>; 10] = [
@@ -30,41 +36,45 @@ const KNOWN_EXTENSIONS: [Oid<'static>; 10] = [
     oids::OID_X509_EXT_INHIBIT_ANY_POLICY,
 ];
 
-/// Types of keys and of signatures: the identifier, the name, and whether the crate ring has it.
+/// Types of keys and of signatures: the identifier, the name, and whether it is supported.
 const ALGORITHMS: &[(&str, &str, bool)] = &[
     ("1.2.840.10045.3.1.7", "P-256", true),
     ("1.3.132.0.34", "P-384", true),
+    ("1.3.132.0.35", "P-521", true),
     ("1.3.101.112", "Ed25519", true),
     ("1.2.840.10045.4.3.2", "ECDSA with SHA-256", true),
     ("1.2.840.10045.4.3.3", "ECDSA with SHA-384", true),
+    ("1.2.840.10045.4.3.4", "ECDSA with SHA-512", true),
     ("1.2.840.113549.1.1.11", "RSA with SHA-256", true),
     ("1.2.840.113549.1.1.12", "RSA with SHA-384", true),
     ("1.2.840.113549.1.1.13", "RSA with SHA-512", true),
     ("1.2.840.113549.1.1.10", "RSA-PSS", true),
     ("1.3.132.0.33", "P-224", false),
-    ("1.3.132.0.35", "P-521", false),
     ("1.3.132.0.10", "secp256k1", false),
     ("1.3.101.113", "Ed448", false),
     ("1.2.840.10040.4.1", "DSA", false),
     ("1.2.840.10045.4.1", "ECDSA with SHA-1", false),
     ("1.2.840.10045.4.3.1", "ECDSA with SHA-224", false),
-    ("1.2.840.10045.4.3.4", "ECDSA with SHA-512", false),
     ("1.2.840.113549.1.1.4", "RSA with MD5", false),
     ("1.2.840.113549.1.1.5", "RSA with SHA-1", false),
     ("1.2.840.113549.1.1.14", "RSA with SHA-224", false),
 ];
 
-pub const SUPPORTED_KEYS: &str = "P-256, P-384, Ed25519 or RSA of 2,048 bits or more";
+pub const SUPPORTED_KEYS: &str = "P-256, P-384, P-521, Ed25519 or RSA of 2,048 bits or more";
 
 #[derive(Debug)]
 pub struct Certificate {
-    version: X509Version,
+    pub der: Vec<u8>,
+    pub is_version_1: bool,
     pub serial: BigUint,
     pub subject: Name,
     pub issuer: Name,
     /// Both are times since 1970.
     pub not_before: Duration,
     pub not_after: Duration,
+    /// A `SubjectPublicKeyInfo` in DER.
+    pub public_key: Vec<u8>,
+    signature: Signature,
     /// The name of the algorithm, if it is not supported.
     unsupported_key: Option<String>,
     unsupported_signature: Option<String>,
@@ -77,45 +87,143 @@ pub struct Certificate {
     pub is_for_servers: bool,
     /// True if it has a critical extension that is not known, which may restrict it in any way.
     pub has_unknown_restriction: bool,
-    pub has_alternative_names: bool,
+    pub names: Names,
+    pub constraints: Constraints,
+    pub issuance: Issuance,
+}
+
+/// What the issuer of a certificate has signed, and how. All are in DER.
+#[derive(Debug)]
+struct Signature {
+    message: Vec<u8>,
+    algorithm: Vec<u8>,
+    value: Vec<u8>,
+}
+
+impl Signature {
+    fn of(parsed: &X509Certificate<'_>, der: &[u8]) -> Option<Self> {
+        let message = parsed.tbs_certificate.as_ref();
+        let (_, whole) = Any::from_der(der).ok()?;
+        let (_, algorithm) = Any::from_der(whole.data.get(message.len()..)?).ok()?;
+        (parsed.signature_algorithm == parsed.signature).then(|| Signature {
+            message: message.to_vec(),
+            algorithm: algorithm.data.to_vec(),
+            value: parsed.signature_value.data.to_vec(),
+        })
+    }
+}
+
+/// Returns true if the holder of this public key has made the signature, with one of these algorithms.
+pub fn is_signed<'a>(
+    message: &[u8],
+    signature: &[u8],
+    public_key: &[u8],
+    mut algorithms: impl Iterator<Item = &'a &'static dyn SignatureVerificationAlgorithm>,
+) -> bool {
+    RawPublicKeyEntity::try_from(&public_key.into()).is_ok_and(|key| {
+        algorithms.any(|algorithm| key.verify_signature(*algorithm, message, signature).is_ok())
+    })
 }
 
 impl Certificate {
     pub fn parse(der: &[u8]) -> Option<Self> {
         let ([], parsed) = X509Certificate::from_der(der).ok()? else { return None };
-        let extensions = parsed.extensions_map().ok()?;
-        let constraints = match extensions.get(&oids::OID_X509_EXT_BASIC_CONSTRAINTS) {
-            Some(extension) => match extension.parsed_extension() {
-                ParsedExtension::BasicConstraints(constraints) => Some(constraints),
-                _ => return None,
-            },
-            None => None,
-        };
-        // Authorities of version 1 have no extensions that could say so.
-        let is_authority =
-            constraints.map_or(parsed.version == X509Version::V1, |constraints| constraints.ca);
-        let usage = parsed.key_usage().ok()?;
-        let purposes = parsed.extended_key_usage().ok()?.map(|extension| extension.value);
-        let purposes = purposes.filter(|purposes| !purposes.any);
-        let is_unknown_restriction = |extension: &X509Extension<'_>| {
-            extension.critical && !KNOWN_EXTENSIONS.contains(&extension.oid)
-        };
-        Some(Certificate {
-            version: parsed.version,
+        let mut certificate = Certificate {
+            der: der.to_vec(),
+            is_version_1: parsed.version == X509Version::V1,
             serial: parsed.serial.clone(),
             subject: Name::of(parsed.subject()),
             issuer: Name::of(parsed.issuer()),
             not_before: since_1970(parsed.validity().not_before),
             not_after: since_1970(parsed.validity().not_after),
+            public_key: parsed.public_key().raw.to_vec(),
+            signature: Signature::of(&parsed, der)?,
             unsupported_key: unsupported_key(parsed.public_key()),
             unsupported_signature: unsupported(&parsed.signature.algorithm),
-            may_sign: is_authority && usage.is_none_or(|usage| usage.value.key_cert_sign()),
-            max_path: constraints.and_then(|constraints| constraints.path_len_constraint),
-            is_for_clients: purposes.is_none_or(|purposes| purposes.client_auth),
-            is_for_servers: purposes.is_none_or(|purposes| purposes.server_auth),
-            has_unknown_restriction: parsed.iter_extensions().any(is_unknown_restriction),
-            has_alternative_names: extensions.contains_key(&oids::OID_X509_EXT_SUBJECT_ALT_NAME),
-        })
+            may_sign: false,
+            max_path: None,
+            is_for_clients: true,
+            is_for_servers: true,
+            has_unknown_restriction: false,
+            names: Names::default(),
+            constraints: Constraints::default(),
+            issuance: Issuance::default(),
+        };
+        certificate.issuance.is_self_issued = certificate.subject == certificate.issuer;
+        // The map fails if an extension is repeated.
+        for extension in parsed.extensions_map().ok()?.values() {
+            certificate.add_extension(extension)?;
+        }
+        certificate.may_sign &= parsed.key_usage().ok()?.is_none_or(|it| it.value.key_cert_sign());
+        (parsed.version == X509Version::V3 || parsed.extensions().is_empty()).then_some(certificate)
+    }
+
+    /// Returns `None` if the extension is malformed.
+    fn add_extension(&mut self, extension: &X509Extension<'_>) -> Option<()> {
+        let mut is_known = KNOWN_EXTENSIONS.contains(&extension.oid);
+        match extension.parsed_extension() {
+            ParsedExtension::BasicConstraints(constraints) => {
+                self.may_sign = constraints.ca;
+                self.max_path = constraints.path_len_constraint;
+            }
+            ParsedExtension::ExtendedKeyUsage(purposes) => {
+                self.is_for_clients = purposes.any || purposes.client_auth;
+                self.is_for_servers = purposes.any || purposes.server_auth;
+            }
+            ParsedExtension::SubjectAlternativeName(names) => {
+                self.names = Names::of(&names.general_names)?;
+                is_known = self.names.count() > 0;
+            }
+            ParsedExtension::NameConstraints(constraints) => {
+                let names = |subtrees: &Option<Vec<GeneralSubtree<'_>>>| {
+                    Names::of(subtrees.iter().flatten().map(|subtree| &subtree.base))
+                };
+                let permitted = names(&constraints.permitted_subtrees)?;
+                let excluded = names(&constraints.excluded_subtrees)?;
+                // The parser gives no subtrees for those that it cannot read.
+                constraints
+                    .permitted_subtrees
+                    .as_ref()
+                    .or(constraints.excluded_subtrees.as_ref())?;
+                is_known = !permitted.has_unknown && !excluded.has_unknown;
+                self.constraints = Constraints { permitted, excluded };
+            }
+            ParsedExtension::CertificatePolicies(policies) => {
+                self.issuance.policies =
+                    policies.iter().map(|it| it.policy_id.to_id_string()).collect();
+            }
+            ParsedExtension::PolicyMappings(all) => {
+                for mapping in &all.mappings {
+                    let pair = [&mapping.issuer_domain_policy, &mapping.subject_domain_policy];
+                    self.issuance.mappings.push(pair.map(Oid::to_id_string).into());
+                }
+            }
+            ParsedExtension::PolicyConstraints(constraints) => {
+                self.issuance.demands_policy = constraints.require_explicit_policy;
+                self.issuance.forbids_mapping = constraints.inhibit_policy_mapping;
+            }
+            ParsedExtension::InhibitAnyPolicy(after) => {
+                self.issuance.forbids_any = Some(after.skip_certs)
+            }
+            ParsedExtension::ParseError { .. } if is_known => return None,
+            _ => {}
+        }
+        self.has_unknown_restriction |= extension.critical && !is_known;
+        Some(())
+    }
+
+    pub fn is_signed_by(&self, issuer: &Certificate) -> bool {
+        let Signature { message, algorithm, value } = &self.signature;
+        let all = provider().signature_verification_algorithms.all.iter();
+        let fitting = all.filter(|it| *it.signature_alg_id() == **algorithm);
+        is_signed(message, value, &issuer.public_key, fitting)
+    }
+
+    /// Returns true if both are of the same holder, as before and after a renewal.
+    pub fn is_twin_of(&self, other: &Certificate) -> bool {
+        self.subject == other.subject
+            && self.public_key == other.public_key
+            && self.names == other.names
     }
 
     /// Returns a warning during the last tenth of its life, but for at most 30 days, and after its end. Tools renew a
@@ -144,19 +252,8 @@ impl Certificate {
     pub fn check_signature_algorithm(&self) -> Result<(), String> {
         let Some(algorithm) = &self.unsupported_signature else { return Ok(()) };
         Err(format!(
-            "{self} is signed by {algorithm}, which is not supported: sign it with SHA-256 or SHA-384"
+            "{self} is signed by {algorithm}, which is not supported: sign it with SHA-256"
         ))
-    }
-
-    /// Fails if a client or a server cannot show it as its own.
-    pub fn check_holder(&self) -> Result<(), String> {
-        if self.version != X509Version::V3 {
-            return Err(format!(
-                "{self} is of X.509 version {}, which is not supported: issue it with an extension, such as subjectAltName",
-                self.version.0.saturating_add(1)
-            ));
-        }
-        self.check_key()
     }
 }
 
@@ -189,7 +286,7 @@ impl RevocationList {
 /// The name of a subject or an issuer. It is shown by its common name.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Name {
-    encoded: Vec<u8>,
+    pub encoded: Vec<u8>,
     /// As in Go, it is the last of several. It is `None` if that one is no text.
     pub common: Option<String>,
 }

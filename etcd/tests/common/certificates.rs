@@ -20,11 +20,20 @@ impl Holder {
         by: Option<&Holder>,
         change: impl FnOnce(&mut CertificateParams),
     ) -> Self {
+        Holder::with_key(name, by, &rcgen::PKCS_ECDSA_P256_SHA256, change)
+    }
+
+    pub fn with_key(
+        name: &str,
+        by: Option<&Holder>,
+        algorithm: &'static rcgen::SignatureAlgorithm,
+        change: impl FnOnce(&mut CertificateParams),
+    ) -> Self {
         let mut params = CertificateParams::new(["127.0.0.1".into()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         params.serial_number = Some(name.as_bytes().to_vec().into());
         change(&mut params);
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let key = KeyPair::generate_for(algorithm).unwrap();
         let pem = match by {
             None => params.self_signed(&key).unwrap().pem(),
             Some(by) => {
@@ -81,4 +90,17 @@ impl Holder {
 
 pub fn authority(params: &mut CertificateParams) {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+}
+
+/// Returns an extension of X.509 by the last number of its identifier.
+pub fn critical(number: u64, content: &[u8]) -> rcgen::CustomExtension {
+    let mut extension =
+        rcgen::CustomExtension::from_oid_content(&[2, 5, 29, number], content.into());
+    extension.set_criticality(true);
+    extension
+}
+
+/// Returns the extension that names the policy 1.2.3.4.
+pub fn critical_policy() -> rcgen::CustomExtension {
+    critical(32, &[0x30, 7, 0x30, 5, 6, 3, 0x2a, 3, 4])
 }

@@ -140,11 +140,18 @@ impl Cluster {
     }
 
     /// Lets members and clients show each other certificates, as kubeadm sets etcd up.
-    pub fn with_tls(mut self) -> Self {
+    pub fn with_tls(self) -> Self {
         let root = Holder::root("root");
-        let holder = root.issue("holder");
-        let files =
-            [("trusted-ca", root.pem), ("key", holder.key.serialize_pem()), ("cert", holder.pem)];
+        self.with_certificate(&root.issue("holder"), &root)
+    }
+
+    /// The same, with this certificate for all.
+    pub fn with_certificate(mut self, holder: &Holder, trusted: &Holder) -> Self {
+        let files = [
+            ("trusted-ca", &trusted.pem),
+            ("key", &holder.key.serialize_pem()),
+            ("cert", &holder.pem),
+        ];
         for (name, text) in files {
             fs::write(self.path(name), text).unwrap();
             self.options.extend(["", "peer-"].map(|side| format!("--{side}{name}-file={name}")));

@@ -17,7 +17,7 @@ use synod_etcd::tls::x509::{Certificate, RevocationList};
 use synod_etcd::tls::{self, Acceptor, Files};
 use tempfile::TempDir;
 
-use crate::common::certificates::{Holder, authority};
+use crate::common::certificates::{Holder, authority, critical, critical_policy};
 use crate::common::cluster::*;
 use crate::common::{all_from, get, put};
 use crate::decoders::{rounds, spoil};
@@ -243,7 +243,7 @@ async fn a_certificate_may_be_trusted_by_itself() {
     folder.write("cert", &elsewhere.pem);
     folder.write("expected", &elsewhere.pem);
     folder.write("key", elsewhere.key.serialize_der());
-    assert_refused(folder.connect(&server, &own).await, "not valid for name");
+    assert_refused(folder.connect(&server, &own).await, "not valid for the name");
 }
 
 #[tokio::test]
@@ -299,6 +299,95 @@ async fn a_trusted_authority_is_revoked_by_its_issuer_even_if_no_client_shows_it
     let server = folder.start().unwrap();
     assert_refused(folder.connect(&server, &between.issue("a")).await, "\"between\" is revoked");
     folder.connect(&server, &root.issue("b")).await.unwrap();
+}
+
+/// `.ci/installers chains` has many more, with etcd as the judge.
+#[tokio::test]
+async fn the_extensions_of_a_chain_count_as_at_etcd() {
+    const MAIL: u8 = 0x81;
+    const HOST: u8 = 0x82;
+    const URI: u8 = 0x86;
+    let tagged = |tag: u8, content: &[u8]| [&[tag, content.len() as u8], content].concat();
+    let name = |kind, text: &str| critical(17, &tagged(0x30, &tagged(kind, text.as_bytes())));
+    let constraint = |list, kind, text: &str| {
+        critical(30, &tagged(0x30, &tagged(list, &tagged(0x30, &tagged(kind, text.as_bytes())))))
+    };
+    let permits = |kind, text| constraint(0xa0, kind, text);
+    let excludes = |kind, text| constraint(0xa1, kind, text);
+    let any_purpose = || critical(37, &[0x30, 6, 6, 4, 0x55, 0x1d, 0x25, 0]);
+    let demands_policy = || critical(36, &[0x30, 3, 0x80, 1, 0]);
+    let root = Holder::root("root");
+    let folder = Folder::new(&[&root]);
+    let server = folder.start().unwrap();
+    for (of_issuer, of_holder, refusal) in [
+        (vec![any_purpose()], any_purpose(), None),
+        (vec![], critical(19, &[0x30, 3, 1, 1, 0xff]), None),
+        (vec![], critical_policy(), None),
+        (vec![demands_policy(), critical_policy()], critical_policy(), None),
+        (vec![demands_policy(), critical_policy()], any_purpose(), Some("lacks a policy")),
+        (vec![demands_policy()], critical_policy(), Some("lacks a policy")),
+        (vec![permits(URI, "example.org")], name(URI, "spiffe://example.org/a"), None),
+        (
+            vec![permits(URI, "example.org")],
+            name(URI, "spiffe://example.com/a"),
+            Some("does not allow"),
+        ),
+        (vec![excludes(URI, "example.org")], name(URI, "urn:a"), Some("does not allow")),
+        (vec![permits(MAIL, "example.org")], name(MAIL, "a@example.org"), None),
+        (vec![permits(MAIL, "b@example.org")], name(MAIL, "a@example.org"), Some("does not allow")),
+        (vec![permits(HOST, "example.org")], name(HOST, "badexample.org"), Some("does not allow")),
+        (
+            vec![excludes(HOST, "a.example.org")],
+            name(HOST, "*.example.org"),
+            Some("does not allow"),
+        ),
+    ] {
+        let issuer = Holder::new("issuer", Some(&root), |params| {
+            authority(params);
+            params.custom_extensions = of_issuer;
+        });
+        let holder = Holder::new("holder", Some(&issuer), |params| {
+            params.subject_alt_names.clear();
+            params.custom_extensions = vec![of_holder];
+        });
+        let outcome = folder.connect(&server, &holder).await;
+        match refusal {
+            None => outcome.unwrap(),
+            Some(words) => assert_refused(outcome, words),
+        }
+    }
+}
+
+#[tokio::test]
+async fn names_are_compared_only_with_a_bounded_number_of_constraints_of_real_authorities() {
+    let root = Holder::root("root");
+    let folder = Folder::new(&[&root]);
+    let server = folder.start().unwrap();
+    let hosts: Vec<String> = (0..600).map(|number| format!("h{number}")).collect();
+    let below = |issuer: &Holder| {
+        let constrained = Holder::new("constrained", Some(issuer), |params| {
+            authority(params);
+            let permitted_subtrees =
+                hosts.iter().cloned().map(rcgen::GeneralSubtree::DnsName).collect();
+            params.name_constraints =
+                Some(rcgen::NameConstraints { permitted_subtrees, excluded_subtrees: vec![] });
+        });
+        constrained.issue_for("client", &Vec::from_iter(hosts.iter().map(String::as_str)))
+    };
+    assert_refused(folder.connect(&server, &below(&root)).await, "too many constraints");
+    assert_refused(
+        folder.connect(&server, &below(&root.issue("holder"))).await,
+        "not that of an authority",
+    );
+}
+
+#[tokio::test]
+async fn an_issuer_with_a_trusted_name_and_another_key_admits_nobody() {
+    let folder = Folder::new(&[&Holder::root("root")]);
+    let mut forged = Holder::root("root");
+    forged.is_root = false;
+    let outcome = folder.connect(&folder.start().unwrap(), &forged.issue("client")).await;
+    assert_refused(outcome, "leads to no trusted authority");
 }
 
 /// Replaces some bytes of a certificate or a list by as many others.
@@ -398,20 +487,20 @@ async fn an_algorithm_that_is_not_supported_is_named() {
     const ECDSA_WITH_SHA256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
     const P384: &[u8] = &[6, 5, 0x2b, 0x81, 4, 0, 34];
     let root = Holder::root("root");
-    let mut sha512 = root.issue("client");
-    sha512.pem = with_algorithm(&sha512, ECDSA_WITH_SHA256, 4);
-    let mut p521 = Holder::root("large");
-    p521.key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap();
-    p521.pem = p521.params.self_signed(&p521.key).unwrap().pem();
-    p521.pem = with_algorithm(&p521, P384, 35);
+    let mut sha224 = root.issue("client");
+    sha224.pem = with_algorithm(&sha224, ECDSA_WITH_SHA256, 1);
+    let mut p224 = Holder::root("small");
+    p224.key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap();
+    p224.pem = p224.params.self_signed(&p224.key).unwrap().pem();
+    p224.pem = with_algorithm(&p224, P384, 33);
 
-    let folder = Folder::new(&[&root, &p521]);
+    let folder = Folder::new(&[&root, &p224]);
     let server = folder.start().unwrap();
-    assert!(server.warnings().concat().contains("\"large\" has a key of the type P-521"));
-    assert_refused(folder.connect(&server, &sha512).await, "ECDSA with SHA-512");
-    assert_refused(folder.connect(&server, &p521.issue("client")).await, "P-521");
-    folder.write("cert", &p521.pem);
-    assert_refused(folder.start(), "P-521");
+    assert!(server.warnings().concat().contains("\"small\" has a key of the type P-224"));
+    assert_refused(folder.connect(&server, &sha224).await, "ECDSA with SHA-224");
+    assert_refused(folder.connect(&server, &p224.issue("client")).await, "P-224");
+    folder.write("cert", &p224.pem);
+    assert_refused(folder.start(), "P-224");
 }
 
 #[tokio::test]
@@ -440,7 +529,7 @@ fn no_file_makes_a_parser_panic_or_lose_a_list() {
     let mut taken = 0;
     for _ in 0..rounds() / 3 {
         if let Some(parsed) = Certificate::parse(&spoil(certificate.clone(), &mut random)) {
-            let _ = parsed.check_holder();
+            let _ = (parsed.is_signed_by(&parsed), parsed.constraints.violation(&parsed.names));
         }
         RevocationList::parse(&spoil(binary.clone(), &mut random));
         let _ = objects(&spoil(binary.repeat(2), &mut random), Kind::RevocationList);
@@ -457,17 +546,18 @@ fn no_file_makes_a_parser_panic_or_lose_a_list() {
 async fn only_clients_with_an_allowed_name_are_served() {
     let root = Holder::root("root");
     let folder = Folder::new(&[&root]);
-    let server = folder.start_with("--client-cert-allowed-hostname api.example.org,::1").unwrap();
+    let server =
+        folder.start_with("--client-cert-allowed-hostname api.example.org,::1,a.etcd").unwrap();
     let connect = async |name: &str| {
         let names = CertificateParams::new([name.into()]).unwrap().subject_alt_names;
         // As at etcd, the common name does not count.
         let client = Holder::new("api.example.org", Some(&root), |it| it.subject_alt_names = names);
         folder.connect(&server, &client).await
     };
-    for name in ["api.example.org", "*.example.org", "::1"] {
+    for name in ["api.example.org", "*.example.org", "::1", "*.Etcd"] {
         connect(name).await.unwrap();
     }
-    for name in ["web.example.org", "example.org", "127.0.0.1"] {
+    for name in ["web.example.org", "example.org", "127.0.0.1", "*.org", "*"] {
         assert_refused(connect(name).await, "--client-cert-allowed-hostname");
     }
 }

@@ -4,7 +4,7 @@ use std::assert_matches;
 use std::fs;
 
 use fastrand::Rng;
-use synod_etcd::settings::{Mode, file};
+use synod_etcd::settings::{Mode, file, peer_options_of_tool};
 use tempfile::NamedTempFile;
 
 use crate::decoders::{rounds, spoil};
@@ -44,7 +44,7 @@ fn start_with(contents: impl AsRef<[u8]>, line: &str) -> Result<Started, String>
 #[test]
 fn a_file_has_the_effect_of_its_flags_however_it_is_saved() {
     let flags = "--data-dir 007 --listen-client-urls https://a:1,unix:///run/etcd.sock --auto-compaction-retention 1 \
-                 --watch-progress-notify-interval 5s --metrics extensive --cert-file CERT --key-file key \
+                 --watch-progress-notify-interval 5s --metrics extensive --log-outputs stderr --cert-file CERT --key-file key \
                  --client-cert-auth --trusted-ca-file ca --client-cert-allowed-hostname one,two";
     let expected = start(Mode::Alone, flags).unwrap();
     let utf16 = |unit: fn(u16) -> [u8; 2]| {
@@ -66,6 +66,38 @@ fn a_file_has_the_effect_of_its_flags_however_it_is_saved() {
     assert_eq!(
         start_with("# Nothing\n", "").unwrap().effect,
         start(Mode::Alone, "").unwrap().effect
+    );
+}
+
+#[test]
+fn numbers_and_aliases_are_those_of_yaml() {
+    let effect = |flags| start(Mode::Alone, flags).unwrap().effect;
+    for number in ["8.589934592e+09", "8_589_934_592", "0x200000000", "0100000000000"] {
+        let started = start_with(format!("quota-backend-bytes: {number}"), "").unwrap();
+        assert_eq!(started.effect, effect("--quota-backend-bytes 8589934592"), "{number}");
+    }
+    let file = "a: &tls {cert-file: &b b, allowed-cn: [c]}\nclient-transport-security: {<<: *tls, key-file: *b}";
+    assert_eq!(
+        start_with(file, "").unwrap().effect,
+        effect("--cert-file b --key-file b --client-cert-allowed-cn c")
+    );
+    let started = start_with("grpc-keepalive-timeout: 2e+10", "").unwrap();
+    assert_eq!(started.effect, effect("--grpc-keepalive-timeout 20s"));
+}
+
+#[test]
+fn a_tool_takes_the_certificates_of_peers_from_the_file() {
+    let file = NamedTempFile::new().unwrap();
+    fs::write(
+        &file,
+        "name: a\npeer-transport-security: {cert-file: b, key-file: c, trusted-ca-file: d}",
+    )
+    .unwrap();
+    let arguments = vec!["status".into(), "--config-file".into(), file.path().into()];
+    let (options, others) = peer_options_of_tool(arguments, []).unwrap();
+    assert_eq!(
+        (options.tls.files().unwrap().unwrap().server.key, others),
+        ("c".into(), vec!["status".into()])
     );
 }
 
@@ -99,6 +131,8 @@ fn what_has_no_effect_is_named() {
 #[test]
 fn a_file_that_cannot_be_obeyed_is_refused_with_the_cause() {
     let deep = format!("a: {}", "[".repeat(500_000));
+    let repeated: String = (1..40).map(|n| format!("- &{n} [*{0}, *{0}]\n", n - 1)).collect();
+    let repeated = format!("a:\n- &0 a\n{repeated}");
     let unknown: String = (0..50_000).map(|number| format!("key{number}: 1\n")).collect();
     for (contents, words) in [
         (&b"name: a\n  data-dir: b"[..], "line 2"),
@@ -106,11 +140,12 @@ fn a_file_that_cannot_be_obeyed_is_refused_with_the_cause() {
         (b"name: caf\xe9", "save it as UTF-8"),
         (b"n\0a\0m\0e\0", "save it as UTF-8"),
         (b"name: a\n---\ndata-dir: b", "line 3: a second document"),
-        (b"name: &a b\ndata-dir: *a", "line 2: an alias"),
-        (b"<<: {data-dir: a}", "cannot be merged"),
+        (b"name: a\ndata-dir: &a [*a]", "line 2: an alias is within"),
+        (repeated.as_bytes(), "aliases repeat more than"),
+        (b"<<: [{data-dir: a}]", "cannot be merged"),
+        (b"ClientTLSInfo: {CRLFile: a}", "checks of certificates"),
         (b"data-dir: {a: b}", "must be text"),
         (b"client-transport-security: true", "must have settings below it"),
-        (b"client-transport-security: {allowed-cn: [a]}", "others would be admitted"),
         (b"proxy: on", "proxy in the configuration file is refused"),
         (b"initial-cluster: a=http://a:1,b=http://b:1", "names other members"),
         (&vec![b' '; 2 << 20], "more than 1 MiB"),

@@ -3,8 +3,8 @@
 use std::fs;
 use std::io::{Cursor, Write};
 
+use aws_lc_rs::digest::{SHA256, digest};
 use fastrand::Rng;
-use ring::digest::{SHA256, digest};
 use synod_etcd::api::*;
 use synod_etcd::database::{self, LoadError, Origin};
 use synod_etcd::store::budget::Budget;
@@ -52,6 +52,7 @@ fn random_store(seed: u64, steps: usize) -> Store {
 /// Returns all that clients can learn of a store.
 fn answers(store: &Store) -> String {
     let keys = &store.keys;
+    assert_eq!(keys.count, keys.range(Span::ALL, keys.end).count() as u64);
     let oldest = keys.compacted.max(1);
     let mut all = format!("{} {}\n", keys.revision, keys.compacted);
     for revision in oldest..=keys.revision {
@@ -114,6 +115,18 @@ fn a_cut_or_changed_file_is_refused() {
         changed[random.usize(..file.len())] ^= 1 << random.u8(..8);
         assert!(load(&changed).unwrap_err().to_string().contains("checksum is wrong"));
     }
+}
+
+#[test]
+fn a_user_whose_name_is_no_text_is_named() {
+    let mut file = save(&Log::with_alice(&[]).store);
+    file.truncate(file.len() - 32);
+    while let Some(at) = file.windows(5).position(|bytes| bytes == b"alice") {
+        file[at + 2] = 0xef;
+    }
+    file.extend(digest(&SHA256, &file).as_ref());
+    let why = load(&file).unwrap_err().to_string();
+    assert!(why.contains(r"the user 'al\xefce' is not UTF-8"), "{why}");
 }
 
 #[test]

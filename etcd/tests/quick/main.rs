@@ -2,6 +2,7 @@
 
 mod admission;
 mod certificates;
+mod check;
 #[path = "../common/mod.rs"]
 mod common;
 mod compaction;
@@ -14,6 +15,7 @@ mod disk;
 mod health;
 mod import;
 mod large;
+mod like_etcd;
 mod limits;
 mod members;
 mod metrics;

@@ -27,7 +27,7 @@ async fn founders_need_only_etcds_options_and_an_empty_one_is_refused_later() {
     let expected = [0, 1, 2].map(|n| (peer_name(n), vec![cluster.peer_url(n)], false));
     assert_eq!(members, expected);
     let file = format!("{}.etcd/synod/cluster.toml", peer_name(0));
-    assert!(cluster.must(&["member", "list", "--config", &file]).contains("primary"));
+    assert!(cluster.must(&["member", "list", "--config", &file]).contains("leader"));
 
     // A later start needs no list.
     let line = format!(
@@ -208,7 +208,7 @@ async fn a_member_gets_its_new_url_before_it_moves_there() {
     let id = cluster.client(2).await.status().await.unwrap().header.unwrap().member_id;
     let update = |url: &str| MemberUpdateRequest { id, peer_urls: vec![url.into()] };
     assert_eq!(etcd.update_member(update(&cluster.peer_url(1))).await, Err(PEER_URL_EXISTS));
-    for bad in ["", "127.0.0.1:1", "http://127.0.0.1", "http://0.0.0.0:1", "http://a:1/path"] {
+    for bad in ["", "127.0.0.1:1", "http://127.0.0.1", "http://127.0.0.1:0", "http://a:1/path"] {
         assert_eq!(etcd.update_member(update(bad)).await, Err(BAD_PEER_URLS), "{bad}");
     }
     let new = cluster.peer_url(5);
@@ -291,7 +291,12 @@ async fn options_that_contradict_each_other_found_nothing() {
     let secure = own.replace("http", "https");
     for (line, words) in [
         (format!("--initial-cluster=other={own}"), "--initial-cluster lacks \"default\""),
-        ("--initial-cluster=default=http://127.0.0.1:1".into(), "the two ports must be the same"),
+        (
+            format!(
+                "--initial-cluster=default=http://127.0.0.1:1,b=http://b:1 --initial-advertise-peer-urls={own}"
+            ),
+            "the others will look for \"default\" at",
+        ),
         (
             format!("--initial-cluster=default={own},b=https://127.0.0.1:1"),
             "must have http, or all https",

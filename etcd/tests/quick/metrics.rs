@@ -85,6 +85,11 @@ async fn calls_are_counted_by_how_they_end() {
         ("etcd_debugging_mvcc_watch_stream_total".into(), 1.0),
         (WATCHERS.into(), 1.0),
         ("etcd_server_proposals_failed_total".into(), 0.0),
+        ("etcd_debugging_mvcc_keys_total".into(), 1.0),
+        ("etcd_mvcc_put_total".into(), 1.0),
+        ("etcd_mvcc_range_total".into(), 1.0),
+        ("etcd_mvcc_delete_total".into(), 0.0),
+        ("etcd_mvcc_txn_total".into(), 0.0),
         ("etcd_server_quota_backend_bytes".into(), 100_000.0),
     ] {
         assert_eq!(after.get(&series), expected, "{series}");

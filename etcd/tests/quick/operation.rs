@@ -28,7 +28,7 @@ async fn without_a_command_it_is_a_durable_cluster_of_one() {
     assert!(
         cluster
             .must(&["status", "--config", "default.synod/etcd/cluster.toml"])
-            .contains("primary")
+            .contains("leader is n1")
     );
     let file = fs::read_to_string(cluster.path("default.synod/etcd/cluster.toml")).unwrap();
     assert!(file.contains("\nelection = 1000\nresend = 100\n"), "{file}");
@@ -44,9 +44,8 @@ fn wrong_options_are_named_before_anything_is_made() {
         ("--listen-client-urls 127.0.0.1:1", "such as http://"),
         ("--listen-client-urls https://127.0.0.1:0", "needs --cert-file"),
         ("--listen-client-urls https://127.0.0.1:0 --cert-file no --key-file no", "cannot read no"),
-        ("--listen-client-urls http://127.0.0.1:0 --cert-file a --key-file b", "no effect"),
-        ("node n1 --client-cert-auth", "needs --trusted-ca-file"),
-        ("node n1 --key-file cluster.keys", "SYNOD_KEY_FILE"),
+        ("node n1 --auto-tls --listen-client-urls https://127.0.0.1:0", "needs --cert-file"),
+        ("node n1 --log-outputs no/log", "cannot open no/log"),
         ("node n1 --auto-compaction-retention=soon", "retention soon"),
         ("--data-dir real", "synod-etcd import"),
     ] {

@@ -39,7 +39,7 @@ fn save(folder: &TempDir, name: &str, holder: &Holder, trusted: &[&Holder]) -> V
 fn certificates(options: &[String]) -> Arc<PeerCertificates> {
     let settings =
         Settings::read(Mode::Peer, options.iter().map(Into::into).collect(), []).unwrap();
-    PeerCertificates::start(settings.peer_options().unwrap().tls.files().unwrap()).unwrap()
+    PeerCertificates::start(settings.peer_options().unwrap().tls.files().unwrap().unwrap()).unwrap()
 }
 
 fn words(options: &[String]) -> Vec<&str> {

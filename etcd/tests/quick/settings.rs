@@ -46,7 +46,7 @@ fn read(mode: Mode, line: &str) -> Result<Settings, String> {
 pub fn start(mode: Mode, line: &str) -> Result<Started, String> {
     let mut settings = read(mode, line)?;
     let options = settings.options().map_err(|why| why.to_string())?;
-    let effect = format!("{options:?} {:?}", settings.others);
+    let effect = format!("{options:?} {:?} {:?}", settings.others, settings.log_outputs);
     let warnings = settings.check_member(&member(Path::new("nowhere"))).unwrap();
     Ok(Started { effect, warnings })
 }
@@ -149,6 +149,7 @@ fn what_asks_for_nothing_gets_no_warning() {
     for line in [
         &empty.join(" "),
         "ETCD_UNKNOWN= --cert-file= --config-file=",
+        "--max-concurrent-streams 4294967295 --max-txn-ops 0200 --max-request-bytes 0x18_0000 --logger zap",
         "--initial-cluster-state new --proxy off --host-whitelist * --name n1",
         "ETCD_PRE_VOTE=T ETCD_ENABLE_V2=False ETCD_UNSAFE_NO_FSYNC=0 --pre-vote=T",
         "ETCDCTL_API=3 ETCDCTL_ENDPOINTS=a ETCD=etcd SYNOD_ETCD=synod-etcd",
@@ -177,6 +178,17 @@ fn what_is_misspelt_overruled_or_idle_gets_a_warning_without_its_value() {
         ("ETCD_LOG_LEVEL=debug --log info", "--log overrules it"),
         ("ETCD_LOG_FORMAT=secret", "take json or console"),
         ("ETCD_METRICS=secret", "ETCD_METRICS has no effect"),
+        ("--metrics=Basic", "take basic or extensive"),
+        ("--max-request-bytes 33554432", "counts as 10485760"),
+        ("--cert-file a --listen-client-urls http://a:1", "--cert-file has no effect"),
+        ("--key-file a", "set SYNOD_KEY_FILE"),
+        ("--client-cert-auth", "at http://127.0.0.1:2379, which serves all"),
+        ("--cert-file a --client-cert-auth", "each authority of the system"),
+        ("--cert-file a --client-cert-allowed-hostname a", "--trusted-ca-file would demand"),
+        (
+            "--auto-compaction-mode revision --auto-compaction-retention 1h",
+            "Take the mode `periodic`",
+        ),
         ("ETCD_TLS_MIN_VERSION=TLS1.3", "no URL has https"),
         ("--cert-file a --cipher-suites TLS_RSA_WITH_RC4_128_SHA", "not offered: TLS_RSA_WITH_RC4"),
         (
@@ -207,7 +219,8 @@ fn no_spelling_gets_past_a_refusal() {
         ("--cors", "--cors needs a value"),
         ("--client-cert-auth=", "--client-cert-auth needs a value"),
         ("ETCD_CLIENT_CERT_AUTH=yes", "take true or false"),
-        ("ETCD_CLIENT_CERT_ALLOWED_HOSTNAME=a", "--trusted-ca-file"),
+        ("--max-txn-ops 08", "take a whole number"),
+        ("--max-txn-ops -1", "out of range"),
         ("ETCD_TLS_MIN_VERSION=1.3", "TLS1.3"),
         ("--advertise-version 3.6", "such as 3.5."),
     ] {
@@ -253,11 +266,12 @@ fn durations_are_gos() {
         ("+1.s", 1.0),
         ("250000\u{b5}s", 0.25),
         ("0", 0.0),
+        ("-1s", 0.0),
     ] {
         assert_eq!(seconds(text), Some(expected), "{text}");
     }
     for text in
-        ["", "h", "2days", "1", "1h5", "-1s", "1.2.3s", ".s", "1e9s", "99999999999999999999h"]
+        ["", "h", "2days", "1", "1h5", "--1s", "1.2.3s", ".s", "1e9s", "99999999999999999999h"]
     {
         assert_eq!(seconds(text), None, "{text}");
     }
