@@ -1,4 +1,4 @@
-"""The command line of .ci/scenarios and .ci/measure. Runs each job in a process of its own, and sums up the results."""
+"""The command line of .ci/scenarios, .ci/measure and .ci/installers. Runs each job in a process of its own."""
 
 import argparse
 import os
@@ -55,8 +55,8 @@ def choose(parser: argparse.ArgumentParser, args: Arguments, jobs: dict[str, Job
     """Returns the jobs that the command line asks for. Ends the script if it is wrong."""
     if args.build is None:
         parser.error("BUILD is missing")
-    if not is_program(args.build / "synod"):
-        parser.error(f"{args.build} has no program synod")
+    if not any(is_program(args.build / name) for name in ("synod", "synod-etcd")):
+        parser.error(f"{args.build} has neither synod nor synod-etcd")
     for name in args.names:
         if name not in jobs:
             parser.error(f"there is no '{name}': see --list")

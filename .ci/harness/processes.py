@@ -20,6 +20,7 @@ PACKAGES = {
     "etcd": ("etcd-server", "etcd-client"),
     "ip": ("iproute2",),
     "nft": ("nftables",),
+    "qemu-aarch64-static": ("qemu-user-static",),
     "promtool": ("prometheus",),
 }
 
