@@ -326,3 +326,14 @@ fn pass_on(name: &'static str, from: impl Read + Send + 'static, to: Sender<Line
 pub(crate) fn has_keys(value: &Value, keys: &[&str]) {
     keys.iter().for_each(|key| assert!(!value[key].is_null(), "no '{key}' in {value}"));
 }
+
+/// Waits until exactly one member calls itself the primary. On a busy machine, the log may have earlier ones.
+pub(crate) fn primary(cluster: &Cluster) -> String {
+    wait_until("there is one primary", || {
+        let status = json(&cluster.synod(&[&["status", "--json"][..], &CONFIG].concat()));
+        let rows = status["members"].as_array()?.iter();
+        let primaries = rows.filter(|row| row["status"]["role"]["leader"]["stance"] == "primary");
+        let [only] = primaries.collect::<Vec<_>>()[..] else { return None };
+        only["member"].as_str().map(str::to_owned)
+    })
+}

@@ -21,17 +21,15 @@ fn clients_are_answered_whoever_is_killed_and_told_what_became_of_a_request() {
     let (cluster, log) = (Cluster::new("clients"), Log::new());
     let mut members = cluster.start(&log);
     cluster.put("colour", "blue");
-    let (mut primary, _) = log.wait_for("primary from now on");
     for value in ["red", "green"] {
-        members.retain(|member| member.name != primary);
+        let primary = common::primary(&cluster);
+        let killed = members.extract_if(.., |member| member.name == primary).next().unwrap().name;
         cluster.put("colour", value);
         assert_eq!(cluster.done(&["get", "colour"]), value);
-        let (next, _) = log.wait_for("primary from now on");
-        assert_ne!(next, primary);
-        members.push(Member::start(&cluster, primary, &log));
+        log.unread();
+        members.push(Member::start(&cluster, killed, &log));
         let (_, line) = log.wait_for(": leader at ");
-        assert!(line.starts_with(primary) && !line.ends_with(" 0 entries"), "{line}");
-        primary = next;
+        assert!(line.starts_with(killed) && !line.ends_with(" 0 entries"), "{line}");
     }
 
     let cas = cluster.ask(&["cas", "colour", "white", "--expect", "blue"]);
@@ -49,6 +47,7 @@ fn clients_are_answered_whoever_is_killed_and_told_what_became_of_a_request() {
         assert_eq!(put.status.code(), Some(4), "{words}");
         assert!(words.contains(&format!("not done, and never will be: {why}")), "{words}");
     };
+    let primary = common::primary(&cluster);
     log.unread();
     members.retain(|member| member.name == primary);
     // A primary that cannot reach a quorum steps down.

@@ -120,13 +120,6 @@ fn keys_are_listed_by_prefix_and_the_history_without_loss() {
     assert!(words.contains("  put b/ключ \"a b\"\n"), "{words}");
 }
 
-fn primary(cluster: &Cluster) -> String {
-    let status = common::json(&cluster.synod(&[&["status", "--json"][..], &CONFIG].concat()));
-    let rows = status["members"].as_array().unwrap();
-    let is_primary = |row: &&Value| row["status"]["role"]["leader"]["stance"] == "primary";
-    rows.iter().find(is_primary).unwrap()["member"].as_str().unwrap().to_owned()
-}
-
 /// The program prints the id of a request whose outcome is unknown. The option `--again` repeats the request with this
 /// id.
 #[test]
@@ -138,7 +131,7 @@ fn a_put_whose_outcome_is_unknown_is_asked_again_by_its_name_and_done_once() {
     let members = cluster.start(&Log::new());
     cluster.put("colour", "red");
     // The primary receives the request, but no other acceptor is running to vote for it.
-    let primary = primary(&cluster);
+    let primary = common::primary(&cluster);
     let others: Vec<&Member> = members.iter().filter(|member| member.name != primary).collect();
     others.iter().for_each(|member| member.signal("STOP"));
     let put = ["put", "colour", "dark blue"];
