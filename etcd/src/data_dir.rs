@@ -11,7 +11,7 @@
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::Error;
@@ -195,4 +195,15 @@ pub(crate) fn create_durably(path: &Path) -> io::Result<()> {
         created => created?,
     }
     File::open(parent)?.sync_all()
+}
+
+/// Replaces a file, which only its owner can read. After a power cut, it has the old bytes or the new ones.
+pub(crate) fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let unfinished = path.with_extension("unfinished");
+    let mut file =
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(&unfinished, path)?;
+    File::open(path.with_file_name("."))?.sync_all()
 }

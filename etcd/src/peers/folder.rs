@@ -7,9 +7,7 @@
 //! | `member.key` | without certificates, the member's own [key](super::keys) |
 //! | `cluster.keys` | keys that the operator has given all members, in place of that |
 
-use std::fs::{self, File};
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use synod::ClusterConfig;
@@ -19,6 +17,7 @@ use super::places::{Place, Places};
 use crate::Error;
 use crate::api::json::Json;
 use crate::api::messages;
+use crate::data_dir::write_durably;
 
 const SAVED: &str = "member.json";
 const CONFIG: &str = "cluster.toml";
@@ -159,19 +158,6 @@ impl Folder {
             return Ok(());
         }
         let path = self.0.join(name);
-        let unfinished = path.with_extension("unfinished");
-        let write = || {
-            let mut file = File::options()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o600)
-                .open(&unfinished)?;
-            file.write_all(bytes)?;
-            file.sync_all()?;
-            fs::rename(&unfinished, &path)?;
-            File::open(&self.0)?.sync_all()
-        };
-        write().map_err(|why| format!("cannot write {}: {why}", path.display()))
+        write_durably(&path, bytes).map_err(|why| format!("cannot write {}: {why}", path.display()))
     }
 }

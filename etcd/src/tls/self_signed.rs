@@ -1,15 +1,12 @@
 //! The certificate of `--auto-tls`. It is where etcd keeps its own, so clients that trust that one keep working.
 
-use std::fs::File;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair};
 
 use crate::Error;
-use crate::data_dir::create_durably;
+use crate::data_dir::{create_durably, write_durably};
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
 /// The dates of a certificate end with the year 9999.
@@ -31,19 +28,7 @@ pub fn create_once(data_dir: &Path, hosts: Vec<String>, years: u64) -> Result<[P
     let files = [(&key, pair.serialize_pem()), (&cert, params.self_signed(&pair)?.pem())];
     let write = || {
         create_durably(&folder)?;
-        for (path, text) in files {
-            let unfinished = path.with_extension("unfinished");
-            let mut file = File::options()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o600)
-                .open(&unfinished)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            std::fs::rename(&unfinished, path)?;
-        }
-        File::open(&folder)?.sync_all()
+        files.iter().try_for_each(|(path, text)| write_durably(path, text.as_bytes()))
     };
     write().map_err(|why| format!("--auto-tls cannot write into {}: {why}", folder.display()))?;
     Ok([cert, key])
