@@ -11,5 +11,5 @@
 #[cfg(feature = "full")]
 pub mod commands;
 pub mod lab;
-#[cfg(feature = "full")]
+#[cfg(feature = "simulator")]
 pub mod simulation;

@@ -1,8 +1,9 @@
-//! Lets a message advise what the running program can do. A program that starts its members in a way of its own has
-//! other commands than `synod node` and `synod member`.
+//! Lets a message advise what the running program can do. A program without synod's command line has only the library's
+//! calls, and one that starts its members in a way of its own has other commands than `synod node` and `synod member`.
 
 use std::fmt::Display;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// What a message advises an operator to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +37,57 @@ pub(crate) type Adviser = dyn Fn(Remedy) -> String + Send + Sync;
 
 pub(crate) static ADVISER: OnceLock<Box<Adviser>> = OnceLock::new();
 
-/// Returns the program's own words for a remedy, or else those for synod's commands.
+static HAS_COMMAND_LINE: AtomicBool = AtomicBool::new(false);
+
+/// Notes that this program has synod's command line.
+pub(crate) fn use_command_line() {
+    HAS_COMMAND_LINE.store(true, Ordering::Relaxed);
+}
+
+/// Returns the words with synod's commands if this program has them, and otherwise those with the library's calls.
+pub(crate) fn either(command_line: impl Display, library: impl Display) -> String {
+    if HAS_COMMAND_LINE.load(Ordering::Relaxed) {
+        command_line.to_string()
+    } else {
+        library.to_string()
+    }
+}
+
+/// The library's way to bring a member back with a new disk, as a part of a sentence.
+pub(crate) const REJOIN: &str = "start it on an empty folder, by `ClusterBuilder::start` or after `Member::join`, and call `Member::ask_to_join`";
+
+/// Advises to start a member with an empty folder, as a part of a sentence.
+pub(crate) fn replace_disk() -> String {
+    advice(
+        Remedy::ReplaceDisk,
+        either("empty its data directory, and start it with --join", REJOIN),
+    )
+}
+
+/// Names the way to ask for the cluster's health.
+pub(crate) fn status() -> String {
+    either("`synod status`", "`Admin::check_up`")
+}
+
+/// Names the way to make a change of members that would be refused.
+pub(crate) fn force() -> String {
+    either("--force", "`Change::forced`")
+}
+
+/// Names the file that has the current members.
+pub(crate) fn current_file() -> String {
+    either(
+        "the file that `synod member list --file` prints",
+        "the configuration from `Admin::members`",
+    )
+}
+
+/// Names the list of keys.
+pub(crate) fn list_of_keys() -> String {
+    either("`synod auth list`", "the key file")
+}
+
+/// Returns the program's own words for a remedy, or else the usual ones.
 pub(crate) fn advice(remedy: Remedy, usual: impl Display) -> String {
     ADVISER.get().map_or_else(|| usual.to_string(), |adviser| adviser(remedy))
 }

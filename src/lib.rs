@@ -8,18 +8,19 @@
 //!
 //! | to | take | and then |
 //! | --- | --- | --- |
-//! | run a member | [`Member`], with a [`ClusterConfig`] | [`Events`], [`Certificates`] |
-//! | send commands | [`Client`], or [`SharedClient`] for many threads and tasks | [`Outcome`]; [`KvCommand`] and [`KvOperation`] for the key-value store |
-//! | write a state machine | [`StateMachine`], or [`DiskMachine`] for a state on disk | [`AnyStateMachine`], [`Context`] |
+//! | write a state machine | [`TypedMachine`], or [`TypedDiskMachine`] for a state on disk | [`Typed`], [`Context`] |
+//! | run a member | [`ClusterConfig::builder`] | [`Member`], [`SecretKey`], [`PemCertificates`] |
+//! | send commands | [`Member::client`], and [`SharedClient::typed`] | [`TypedClient`], [`ProposeError`] |
 //! | read the state of your own member | [`Member::reader`] | [`Reader`] |
-//! | watch health | [`StatusClient::check_up`], [`Member::metrics`] | [`Reporter`] for findings and metrics of your own |
-//! | change the members | [`Change`] | [`Member::join`], [`MemberList`] |
-//! | back up | [`Backup`] | [`Rescued`] for the state on a stopped member's disk |
+//! | let only the primary work | [`Member::while_primary`] | [`Term`], [`Member::subscribe`] |
+//! | change the members, back up, watch health | [`Member::admin`], [`Member::metrics`] | [`Change`]; [`Reporter`] for findings and metrics of your own; [`Rescued`] for the state on a stopped member's disk |
+//! | work with bytes | [`StateMachine`], [`DiskMachine`], [`SharedClient`] or [`Client`] | [`Outcome`]; [`KvCommand`] and [`KvOperation`] for the key-value store |
 //! | give your program synod's command line | `cli::Application` | the feature `operator` |
-//! | test your state machine | `lab::Simulation`, `check::Check` | the feature `full` |
+//! | test your state machine | `lab::Simulation`, `check::Check` | the feature `simulator` |
 //!
 //! The default feature `full` adds the command line and all checks. Members and clients need no feature.
-//! `docs/embedding.md` in the repository is the guide to this library.
+//! `docs/embedding.md` in the repository is the guide to this library. [`types`] names what only occurs in fields,
+//! results and errors.
 //!
 //! # A state machine in a cluster
 //!
@@ -75,12 +76,12 @@ mod host;
 #[cfg(all(feature = "full", not(any(test, doc))))]
 #[doc(hidden)]
 pub mod internals;
-/// Experiments on clusters of real processes, and with the feature `full` on simulated ones. They use the product as its
+/// Experiments on clusters of real processes, and with the feature `simulator` on simulated ones. They use the product as its
 /// users do.
 #[cfg(feature = "lab")]
 pub mod lab {
     pub use crate::model::lab::*;
-    #[cfg(feature = "full")]
+    #[cfg(feature = "simulator")]
     pub use crate::model::simulation::own::{Simulation, SimulationFailure, SimulationReport};
 }
 #[cfg(all(test, feature = "full"))]
@@ -100,6 +101,7 @@ mod storage;
 mod system;
 #[cfg(feature = "operator")]
 mod tcp;
+mod typed;
 pub mod types;
 #[cfg(feature = "operator")]
 mod web;
@@ -112,10 +114,11 @@ pub use synod_paxos::limits::LARGEST_COMMAND;
 pub use synod_paxos::{
     AcceptorId, Answer, AnyStateMachine, Ballot, ClientId, Context, Decree, Done, Instance,
     LeaderId, Limits, Outcome, Quorums, Rejected, RequestId, RestoreError, StateMachine, StoreFull,
-    Timing, Unknown,
+    Term, Timing, Unknown,
 };
 
 pub use self::{
+    client::admin::Admin,
     client::backup::{Backup, BackupError},
     client::census::{ListedMember, ListedRole, MemberList, RoleState},
     client::change::{Change, ChangeError},
@@ -125,13 +128,17 @@ pub use self::{
     client::{
         Client, MOST_BYTES, MOST_REQUESTS, NoRequestName, Pending, RequestName, SharedClient,
     },
+    config::pem::PemCertificates,
+    config::secret_key::SecretKey,
     config::{Address, ClusterConfig, ConfigError, MemberConfig},
     env::counters::{Counters, Counts},
+    env::task::Task,
     host::error::HostError,
     host::telemetry::reporter::{Metric, MetricError, Reporter},
+    member::builder::ClusterBuilder,
     member::events::{Event, Events},
     member::metrics::{MetricSample, MetricsReader},
-    member::reader::{Look, LookError, Reader, Seen},
+    member::reader::{Look, LookError, Reader, Seen, Visit},
     member::rescue::{OwnDisk, RescueError, Rescued},
     member::run::{Ended, Running},
     member::{Conditions, FailedRole, Member, MemberError, RunningRole},
@@ -141,5 +148,10 @@ pub use self::{
     status::{AcceptorStatus, LeaderStatus, Noticed, RoleStatus, SlowDisk, Status, StoreStatus},
     storage::disk_machine::{DiskError, DiskMachine, DiskSync, with_temporary_folder},
     storage::journal::disk::Recovered,
+    typed::Typed,
+    typed::client::{Proposal, ProposeError, TypedClient},
+    typed::disk::TypedDiskMachine,
+    typed::encoding::{EncodingError, decode, encode},
+    typed::memory::TypedMachine,
     wire::certificates::Certificates,
 };

@@ -19,6 +19,7 @@ pub(crate) mod member;
 #[doc(hidden)]
 pub mod processes;
 
+pub use chaos::typed::TypedWorkload;
 pub use chaos::verdict::{Exchange, Told, Verdict};
 pub use chaos::workload::{StoreWorkload, Workload};
 pub use chaos::{Chaos, Failover, Report};

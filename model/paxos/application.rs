@@ -146,6 +146,7 @@ impl<'a> Applied<'a> {
             && self.sessions.clients() == other.sessions.clients()
             && self.sessions.time == other.sessions.time
             && self.sessions.pieces == other.sessions.pieces
+            && self.sessions.term == other.sessions.term
             && self.count == other.count
             && self.epoch == other.epoch
             && own_tally.below(end) == other_tally.below(end)

@@ -18,6 +18,7 @@ use synod_paxos::{
 
 use super::application::Tally;
 use super::progress::unbounded::Local;
+use super::terms::out_of_term;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Memory {
@@ -42,7 +43,7 @@ pub enum Topic {
     Recovered,
     Learned,
     Applied,
-    /// The topic of [`Fact::Late`], [`Fact::Waived`] and [`Fact::Deferred`].
+    /// The topic of [`Fact::Late`], [`Fact::Waived`], [`Fact::OutOfTerm`] and [`Fact::Deferred`].
     Late,
     Executed,
     Primary,
@@ -75,6 +76,8 @@ pub enum Topic {
     Machine,
     /// The topic of [`Fact::Showed`]. Only systems that name a property with this topic have it.
     Shown,
+    /// The topic of no fact of its own. Only systems that name a property with this topic have that property.
+    Terms,
     /// The topic of [`Fact::Kept`], [`Fact::Resumed`] and [`Fact::Trimmed`].
     Snapshots,
     /// The topic of [`Fact::InPrefix`] and [`Fact::Reached`].
@@ -128,6 +131,8 @@ pub enum Fact {
     /// The leader knows that the client had already acknowledged the command of this instance. The client had put the
     /// acknowledgement into another command, which was chosen at an earlier instance.
     Waived(LeaderId, Instance),
+    /// The leader knows that the command of this instance is conditional on another term than that of the log.
+    OutOfTerm(LeaderId, Instance),
     /// The leader has executed the decrees in this list, starting at instance 0, and has got this result.
     Executed(LeaderId, Arc<(Vec<Decree>, Executor)>),
     Primary(LeaderId, Ballot),
@@ -373,6 +378,7 @@ fn observe_unapplied(leader: &Leader, state: &leader::State, facts: &mut Facts) 
     let late = expired(&prefix, leader.setup.limits.lease).into_iter();
     facts.extend(late.map(|i| Fact::Late(me, i)));
     facts.extend(waived(&prefix).into_iter().map(|i| Fact::Waived(me, i)));
+    facts.extend(out_of_term(&prefix).into_iter().map(|i| Fact::OutOfTerm(me, i)));
     if state.learner().has_backlog() {
         facts.insert(Fact::Deferred(me, state.learner().first_unchosen()));
     }

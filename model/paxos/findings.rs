@@ -112,7 +112,7 @@ fn last_vote(facts: &Facts, acceptor: AcceptorId, memory: Memory, like: &Vote) -
     facts.iter().filter_map(ballot).max().unwrap_or(Ballot::NONE)
 }
 
-fn learned(facts: &Facts) -> BTreeMap<(LeaderId, Instance), &Decree> {
+pub(super) fn learned(facts: &Facts) -> BTreeMap<(LeaderId, Instance), &Decree> {
     let learned = |fact| match fact {
         &Fact::Learned(leader, instance, ref decree) => Some(((leader, instance), decree)),
         _ => None,
@@ -154,7 +154,8 @@ pub(super) fn chosen_but_not_applied(_: &Members, facts: &Facts) -> Judged<Strin
             learned.contains_key(&(*leader, at)) && !facts.contains(&Fact::Deferred(*leader, at))
         });
         let in_time = !facts.contains(&Fact::Late(*leader, *instance))
-            && !facts.contains(&Fact::Waived(*leader, *instance));
+            && !facts.contains(&Fact::Waived(*leader, *instance))
+            && !facts.contains(&Fact::OutOfTerm(*leader, *instance));
         let id = decree.view().filter(|command| command.is_for_machine())?.id;
         (in_prefix && in_time).then_some((*leader, instance, id))
     });

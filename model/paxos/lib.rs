@@ -54,6 +54,7 @@ pub mod scope;
 pub mod stock;
 pub mod system;
 pub mod systems;
+mod terms;
 pub mod trace;
 #[cfg(feature = "full")]
 pub mod walk;

@@ -871,7 +871,7 @@ const ON_DISK: Mutant = Mutant {
     ..SOUND
 };
 
-pub static APPLICATIONS: [Mutant; 14] = [
+pub static APPLICATIONS: [Mutant; 16] = [
     Mutant {
         name: "backlog-skipped",
         fault: "a leader skips the commands for which a step has no time",
@@ -933,7 +933,7 @@ pub static APPLICATIONS: [Mutant; 14] = [
     Mutant {
         name: "command-as-a-piece",
         fault: "a command that looks like a piece gets no mark",
-        rules: Rules { payload_of: |command| command, ..PAXOS },
+        rules: Rules { payload_of: |command, _| command, ..PAXOS },
         system: "member-large-command",
         property: "rejected is never done",
         ..SOUND
@@ -981,6 +981,22 @@ pub static APPLICATIONS: [Mutant; 14] = [
         system: "member-pieces-on-disk",
         property: "one snapshot per instance",
         ..ON_DISK
+    },
+    Mutant {
+        name: "any-term-will-do",
+        fault: "a conditional command is applied once its term has begun, even if a later one has begun too",
+        rules: Rules { is_in_term: |wanted, of_log| Some(wanted) <= of_log, ..PAXOS },
+        system: "member-terms",
+        property: "a deposed primary's work has no effect",
+        ..SOUND
+    },
+    Mutant {
+        name: "last-takeover-wins",
+        fault: "the takeover that is chosen last gives the term, even if it is that of an earlier primary",
+        rules: Rules { term_after: |_, takeover| takeover, ..PAXOS },
+        system: "member-late-takeover",
+        property: "a deposed primary's work has no effect",
+        ..SOUND
     },
 ];
 

@@ -20,6 +20,7 @@ use super::linearizability::{
     what_reads_must_see,
 };
 use super::progress;
+use super::terms::{applied_out_of_term, two_terms_work};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -191,7 +192,7 @@ impl Property {
 
 /// All properties of the protocol. Every system is checked against all properties of kind [`Kind::Always`]. Properties
 /// about snapshots or epochs apply only to systems that have them.
-pub static PROPERTIES: [Property; 57] = [
+pub static PROPERTIES: [Property; 59] = [
     Property::new("one value per instance", Kind::Always, &[Topic::Cast], two_values_chosen),
     Property::new(
         "only what is chosen is learned",
@@ -418,7 +419,11 @@ pub static PROPERTIES: [Property; 57] = [
         &[Topic::Follower],
         all_follow,
     ),
+    Property::of_each("a deposed primary's work has no effect", TERMS, applied_out_of_term),
+    Property::new("two primaries work in turn", Kind::Sometimes, TERMS, two_terms_work),
 ];
+
+const TERMS: &[Topic] = &[Topic::Terms, Topic::Applied, Topic::Learned];
 
 const CHAIN: &[Topic] = &[Topic::Epochs, Topic::Cast];
 

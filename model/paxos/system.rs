@@ -14,7 +14,7 @@ use synod_paxos::budget::NoBudget;
 use synod_paxos::{
     Acceptor, AcceptorId, AnyStateMachine, Client, ClientId, Command, DiskId, Instance, Leader,
     LeaderId, Limits, Members, MembersError, Node, Participant, Quorums, Reductions, RequestId,
-    Role, Roster, Rulebook, Saving, Script, Session, Setup, Start, Switch, Timer, Timing,
+    Role, Roster, Rulebook, Saving, Script, Session, Setup, Start, Switch, Term, Timer, Timing,
 };
 
 use super::application::{Kept, piece};
@@ -44,6 +44,8 @@ pub struct LeaderBounds {
     pub pieces_of: Option<&'static [u8]>,
     /// The leaders to which it hands over by name, instead of to all.
     pub successors: &'static [LeaderId],
+    /// True if the leader first submits a takeover, with the term of its first round.
+    pub takes_over: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -67,6 +69,8 @@ pub struct ClientBounds {
     pub reads: usize,
     /// True if the leader that the client asks answers the reads from its own state.
     pub reads_locally: bool,
+    /// The leader on whose first term the commands are conditional.
+    pub works_for: Option<LeaderId>,
 }
 
 /// The bounds of a system. The checker reaches every state within these bounds, and makes no claim beyond them.
@@ -199,7 +203,14 @@ impl System {
             (has_snapshots || !p.topics.contains(&Topic::Snapshots))
                 && (has_epochs || !p.topics.contains(&Topic::Epochs))
                 && !p.topics.iter().any(|it| {
-                    matches!(it, Topic::Campaigns | Topic::OwnReads | Topic::Machine | Topic::Shown)
+                    matches!(
+                        it,
+                        Topic::Campaigns
+                            | Topic::OwnReads
+                            | Topic::Machine
+                            | Topic::Shown
+                            | Topic::Terms
+                    )
                 })
         };
         let held =
@@ -232,6 +243,7 @@ impl ClientBounds {
             resumes,
             reads,
             reads_locally,
+            works_for,
         } = *self;
         let reads =
             vec![KvCommand::Get { key: Vec::new() }.encode().unwrap_or_default().into(); reads];
@@ -252,6 +264,7 @@ impl ClientBounds {
                 resumes: resumes.collect(),
                 reads,
                 reads_locally,
+                term: works_for.map(first_term),
             },
             setup: Arc::clone(setup),
         }
@@ -444,7 +457,13 @@ fn own_commands(leader: u16, bounds: &LeaderBounds) -> Vec<Command> {
         },
     };
     let ticks = bounds.ticks.iter().map(|time| Command::tick(*time, Instance(*time)));
-    (0..bounds.commands).map(command).chain(ticks).collect()
+    let takeover =
+        bounds.takes_over.then(|| Command::takeover(first_term(LeaderId(leader)), Instance(0)));
+    takeover.into_iter().chain((0..bounds.commands).map(command)).chain(ticks).collect()
+}
+
+fn first_term(leader: LeaderId) -> Term {
+    Term::new(0, Ballot { round: 1, leader })
 }
 
 fn timing(timers: &[Timer]) -> Timing {

@@ -31,6 +31,7 @@ pub mod checkers;
 pub mod clients;
 pub mod cluster;
 pub mod cost;
+#[cfg(feature = "full")]
 pub mod coverage;
 pub mod failure;
 pub mod faults;

@@ -10,7 +10,8 @@ use serde_json::{Map, Value};
 use synod_machine::Machine;
 use synod_machine::batch::{KvCondition, KvOperation};
 use synod_machine::kv::KvCommand;
-use synod_paxos::pieces::{Payload, Piece};
+use synod_paxos::payload::Payload;
+use synod_paxos::pieces::Piece;
 use synod_paxos::{Decree, Instance};
 
 use super::bytes::{JsonBytes, word};
@@ -438,7 +439,7 @@ impl<'d> Line<'d> {
                 let label = format!("{:032x}.{}", label.0, label.1);
                 Shown::Piece { operation: "piece", command: (), label, offset, size: whole, bytes }
             }
-            Some(Payload::Command(bytes)) => {
+            Some(Payload::Command(bytes) | Payload::Conditional(_, bytes)) => {
                 match KvCommand::decode(bytes).filter(|_| machine == Machine::Kv) {
                     Some(command) => Shown::Kv(command),
                     None => match KvOperation::decode(bytes).filter(|_| machine == Machine::Kv) {

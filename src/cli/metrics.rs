@@ -1,14 +1,10 @@
 //! Serves the metrics of a member over HTTP, as OpenMetrics text, and the page that shows its cluster.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
 
-use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, text};
-use prometheus_client::metrics::MetricType;
-use prometheus_client::registry::Registry;
 use synod_base::drawing;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
@@ -16,8 +12,7 @@ use tokio::net::TcpStream;
 use super::dashboard::Dashboard;
 use crate::config::ClusterConfig;
 use crate::member::Member;
-use crate::member::metrics::Value::{Counter, FloatCounter, FloatGauge, Gauge, Seconds};
-use crate::member::metrics::{MetricsReader, Value};
+use crate::member::metrics::MetricsReader;
 use crate::tcp::{self, Seat};
 use crate::web;
 use crate::web::hosts::Hosts;
@@ -32,7 +27,7 @@ const POLICY: &str = "default-src 'self'; img-src data:";
 
 struct Served {
     hosts: Hosts,
-    registry: Registry,
+    metrics: MetricsReader,
     dashboard: Dashboard,
 }
 
@@ -42,14 +37,9 @@ pub(super) fn serve(
     config: &ClusterConfig,
     member: &Member,
 ) -> io::Result<SocketAddr> {
-    let labels = [("cluster", &*config.cluster), ("member", member.name())];
-    let mut registry = Registry::with_labels(
-        labels.into_iter().map(|(name, it)| (name.into(), it.to_owned().into())),
-    );
-    registry.register_collector(Box::new(Metrics(member.metrics())));
     let served = Arc::new(Served {
         hosts: Hosts::new(address, allowed_hosts),
-        registry,
+        metrics: member.metrics(),
         dashboard: Dashboard::start(config.clone(), member.name().to_owned())?,
     });
     tcp::serve(address, (MAX_CONNECTIONS, http::BUSY), move |stream, seat| {
@@ -71,7 +61,7 @@ async fn answer(stream: TcpStream, seat: Seat, served: Arc<Served>) -> io::Resul
         _ => served.hosts.check(&request),
     };
     let response = match checked {
-        Ok(()) => served.respond(&request)?,
+        Ok(()) => served.respond(&request),
         Err(refusal) => refusal,
     };
     if response.is_ok() {
@@ -81,14 +71,10 @@ async fn answer(stream: TcpStream, seat: Seat, served: Arc<Served>) -> io::Resul
 }
 
 impl Served {
-    fn respond(&self, request: &Request) -> io::Result<Response> {
+    fn respond(&self, request: &Request) -> Response {
         let is_get = matches!(&*request.method, "GET" | "HEAD");
-        Ok(match (is_get, &*request.path) {
-            (true, "/metrics") => {
-                let mut body = String::new();
-                text::encode(&mut body, &self.registry).map_err(io::Error::other)?;
-                Response::ok("application/openmetrics-text; version=1.0.0", body)
-            }
+        match (is_get, &*request.path) {
+            (true, "/metrics") => Response::ok(MetricsReader::CONTENT_TYPE, self.metrics.text()),
             (true, "/") => Response::ok("text/html", web::DASHBOARD),
             (true, "/page.css") => Response::ok("text/css", drawing::STYLE),
             (true, "/page.js") => {
@@ -96,51 +82,6 @@ impl Served {
             }
             (true, "/page.json") => Response::ok("application/json", self.dashboard.json()),
             _ => Response::text(NOT_FOUND, "Only GET / and GET /metrics are served here."),
-        })
-    }
-}
-
-#[derive(Debug)]
-struct Metrics(MetricsReader);
-
-impl Collector for Metrics {
-    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        // OpenMetrics demands the samples of each name together.
-        for family in self.0.read().chunk_by(|one, other| one.name() == other.name()) {
-            let [first, ..] = family else { continue };
-            let kind = match first.value {
-                Gauge(_) | FloatGauge(_) => MetricType::Gauge,
-                Counter(_) | FloatCounter(_) => MetricType::Counter,
-                Seconds(_) => MetricType::Histogram,
-            };
-            let mut encoder = encoder.encode_descriptor(first.name(), first.help(), None, kind)?;
-            for sample in family {
-                match sample.labels() {
-                    [] => sample.value.encode(&mut encoder)?,
-                    labels => sample.value.encode(&mut encoder.encode_family(&labels)?)?,
-                }
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Value {
-    fn encode(&self, encoder: &mut MetricEncoder) -> fmt::Result {
-        match self {
-            Gauge(value) => encoder.encode_gauge(&i64::try_from(*value).unwrap_or(i64::MAX)),
-            Counter(value) => encoder.encode_counter::<NoLabelSet, _, u64>(value, None),
-            FloatGauge(value) => encoder.encode_gauge(value),
-            FloatCounter(value) => encoder.encode_counter::<NoLabelSet, _, u64>(value, None),
-            Seconds(histogram) => {
-                let buckets = histogram.buckets();
-                encoder.encode_histogram::<NoLabelSet>(
-                    histogram.seconds,
-                    buckets.iter().map(|(_, count)| count).sum(),
-                    &buckets,
-                    None,
-                )
-            }
         }
     }
 }

@@ -132,6 +132,7 @@ fn main_of(
     arguments: Vec<OsString>,
     application: Application,
 ) -> ExitCode {
+    crate::advice::use_command_line();
     log_queue::start();
     // macOS allows 256, and a role has a socket for each role that it sends to.
     crate::system::process::allow_files(1024);

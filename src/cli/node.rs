@@ -13,6 +13,7 @@ use super::config::{AddressArgs, ConfigFile, listen_at};
 use super::output::{Exit, Verdict, announce, fail, fail_by, warn};
 use super::{Application, logging, metrics};
 use crate::config::{ClusterConfig, MemberConfig};
+use crate::env::task;
 use crate::member::{Conditions, FailedRole, Member, MemberError, RunningRole};
 use crate::membership::VERSION;
 use crate::net::lossy::Losses;
@@ -22,9 +23,6 @@ use crate::web::hosts::host_name;
 /// After a signal, a start has this long to end, so that the member can stop in good order. A second signal within this
 /// time is taken for a copy of the first: `timeout` and terminals signal a whole group of processes.
 const GRACE: Duration = Duration::from_secs(1);
-
-/// The state machine is restored on the thread that starts the member, which gets the usual stack of a main thread.
-const START_STACK: usize = 8 << 20;
 
 /// Run one member of a cluster until it gets SIGTERM or SIGINT.
 ///
@@ -208,7 +206,7 @@ fn start_until<T: Send + 'static>(
     start: impl FnOnce() -> Result<T, MemberError> + Send + 'static,
 ) -> Result<Option<T>, MemberError> {
     let (sender, started) = bounded(1);
-    let thread = thread::Builder::new().name("synod-start".to_owned()).stack_size(START_STACK);
+    let thread = thread::Builder::new().name("synod-start".to_owned()).stack_size(task::STACK);
     let thread = thread.spawn(move || drop(sender.send(start()))).map_err(MemberError::Thread)?;
     // The signal stays in its channel, and stops a member that does start in time.
     let mut select = Select::new();

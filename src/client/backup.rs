@@ -12,6 +12,7 @@ use thiserror::Error;
 use super::census::Census;
 use super::net::{Inbox, Net};
 use super::status_client::{Endpoint, StatusClient, StatusError};
+use crate::advice;
 use crate::config::ClusterConfig;
 use crate::env::LONGEST;
 use crate::env::folder::{Directory, Folder, Medium, UNFINISHED};
@@ -31,7 +32,7 @@ pub enum BackupError {
     #[error(transparent)]
     Status(#[from] StatusError),
     /// No primary leader that this client reaches is confirmed by a quorum.
-    #[error("there is no primary now that a quorum confirms; `synod status` tells why")]
+    #[error("there is no primary now that a quorum confirms; {} tells why", advice::status())]
     NoPrimary,
     /// The leader has made no progress in time.
     #[error(
@@ -242,9 +243,9 @@ impl Download {
             let Some(known) = self.behind else { return Err(BackupError::Silence) };
             let lacks = self.below.0.saturating_sub(known.0);
             return Err(self.refused(format_args!(
-                "{} lacks {lacks} instances that the primary knows, and does not catch up; take another leader, or see \
-                 synod status",
-                self.leader
+                "{} lacks {lacks} instances that the primary knows, and does not catch up; take another leader, or see {}",
+                self.leader,
+                advice::status()
             )));
         }
         if let Some(fetch) = &mut self.fetch {

@@ -267,7 +267,7 @@ impl Census {
     }
 
     /// The recent answer of the primary, if a quorum has confirmed it since this census began.
-    pub(super) fn primary(&self) -> Option<&GossipMessage> {
+    pub(crate) fn primary(&self) -> Option<&GossipMessage> {
         self.claim(self.role(self.confirmed()?.leader)?)
     }
 
@@ -293,7 +293,7 @@ impl Census {
     }
 
     /// Asks until the answers are enough, or until the time is over.
-    pub(super) fn take(
+    pub(crate) fn take(
         config: &ClusterConfig,
         within: Duration,
         is_enough: fn(&Census) -> bool,

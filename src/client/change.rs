@@ -17,7 +17,7 @@ use thiserror::Error;
 use super::census::{Census, MemberList};
 use super::net::Net;
 use super::status_client::StatusError;
-use crate::advice::{Remedy, advice};
+use crate::advice::{Remedy, advice, current_file, either, force, replace_disk, status};
 use crate::config::{Address, ClusterConfig, MemberConfig, check_name};
 use crate::env::LONGEST;
 use crate::membership::identity::shown;
@@ -91,6 +91,20 @@ pub enum ChangeError {
 }
 
 use ChangeError::{Invalid, Refused, Unfinished};
+
+fn lacks_role(name: &str, kind: RoleKind) -> ChangeError {
+    let kind = kind.name();
+    let add = either(
+        format_args!("say: synod member add {name} --{kind} HOST:PORT"),
+        "apply `Change::add`",
+    );
+    Invalid(format!("{name} has no {kind}: leave that address out, or {add}"))
+}
+
+/// Advises to replace the disk of this member, as a part of a sentence.
+fn replace(name: &str) -> String {
+    either(format_args!("say: synod member replace {name}"), "apply `Change::replace`")
+}
 
 impl Change {
     fn new(verb: Verb, member: MemberConfig) -> Self {
@@ -231,10 +245,7 @@ impl Change {
             Verb::HandOver => {}
             Verb::Replace | Verb::Move => {
                 if let Some((kind, _)) = self.new_roles(now).next() {
-                    return Err(Invalid(format!(
-                        "{name} has no {0}: leave that address out, or say: synod member add {name} --{0} HOST:PORT",
-                        kind.name()
-                    )));
+                    return Err(lacks_role(name, kind));
                 }
                 let mut own = next.roles.iter_mut().filter(|role| role.member == *name);
                 own.try_for_each(|role| self.renew(role, census))?;
@@ -275,7 +286,8 @@ impl Change {
             None if before == after => Ok(now.quorums.clone()),
             None if now.sizes() == Quorums::Majority.sizes(before) => Ok(Quorums::Majority),
             None => Err(Invalid(format!(
-                "this cluster has other quorums than majorities: name those for {after} acceptors with --quorums"
+                "this cluster has other quorums than majorities: name those for {after} acceptors with {}",
+                either("--quorums", "`Change::with_quorums`")
             ))),
         }
     }
@@ -318,7 +330,13 @@ impl Change {
         let is_learner = now.learners().any(|it| it == name);
         if now.members().contains(&&**name) && is_learner != (self.verb == Verb::AddLearner) {
             return Err(Invalid(match is_learner {
-                true => format!("{name} only follows. Say: synod member promote {name}"),
+                true => format!(
+                    "{name} only follows. {}",
+                    either(
+                        format_args!("Say: synod member promote {name}"),
+                        "Apply `Change::promote`"
+                    )
+                ),
                 false => format!("{name} is a member already, and more than a learner"),
             }));
         }
@@ -337,7 +355,8 @@ impl Change {
         let is_founder = given.clone().all(|(_, role)| role.is_some_and(|role| role.since == 0));
         if is_founder || given.clone().any(is_other) {
             return Err(Refused(format!(
-                "{name} is a member already. For a new disk say: synod member replace {name}"
+                "{name} is a member already. For a new disk {}",
+                replace(name)
             )));
         }
         self.add_new_roles(next, census)
@@ -392,7 +411,7 @@ impl Change {
             if self.verb == Verb::Move {
                 return Err(Refused(format!(
                     "{name} has a new disk at {address}. If the old one is lost, {}",
-                    advice(Remedy::ReplaceDisk, format_args!("say: synod member replace {name}"))
+                    advice(Remedy::ReplaceDisk, replace(name))
                 )));
             }
             (role.disk, role.since) = (answer.disk, number);
@@ -420,13 +439,22 @@ impl Change {
         // The answer of the other kind of role explains why this one is missing.
         let any_answer = || ROLE_KINDS.into_iter().find_map(|kind| census.at(address, kind));
         let Some(answer) = census.at(address, kind).or_else(any_answer) else {
-            let join = if self.verb == Verb::Move { "" } else { " --join" };
+            let (join, call) = if self.verb == Verb::Move {
+                ("", "Member::start")
+            } else {
+                (" --join", "ClusterBuilder::start")
+            };
             let given = ROLE_KINDS.iter().filter_map(|kind| {
                 Some(format!(" --{} {}", kind.name(), kind.address(&self.member)?))
             });
             let given: String = given.collect();
-            let advice =
-                advice(Remedy::CompleteJoin, format_args!("synod node {name}{join}{given}"));
+            let advice = advice(
+                Remedy::CompleteJoin,
+                either(
+                    format_args!("synod node {name}{join}{given}"),
+                    format_args!("see `{call}`"),
+                ),
+            );
             return Err(Refused(format!(
                 "{name} does not answer at {address}. Start it there first: {advice}"
             )));
@@ -440,8 +468,7 @@ impl Change {
         let words = if answer.role != role {
             format!("{} answers at {address}, and not {role}", shown(&answer.role))
         } else if !is_known && (answer.disk == DiskId::FOUNDER || answer.reached.is_some()) {
-            let advice =
-                advice(Remedy::ReplaceDisk, "empty its data directory, and start it with --join");
+            let advice = replace_disk();
             format!("{name} runs with a disk that it has had before: {advice}")
         } else if let Some(primary) = census.primary().filter(|it| it.machine != answer.machine) {
             format!(
@@ -474,20 +501,30 @@ impl Change {
                 role.address,
                 advice(
                     Remedy::Move,
-                    "For another address, edit the file that `synod member list --file` prints, and restart them with it"
+                    format_args!(
+                        "For another address, edit {}, and restart them with it",
+                        current_file()
+                    )
                 )
             ),
             _ if self.verb == Verb::Move => advice(
                 Remedy::Move,
-                "If there is no quorum without this member, change its addresses in the file that `synod member list \
-                 --file` prints, and restart all members with it",
+                format_args!(
+                    "If there is no quorum without this member, change its addresses in {}, and restart all members with it",
+                    current_file()
+                ),
             ),
-            _ => {
-                advice(Remedy::RegainQuorum, "If most disks are lost for good, see `synod recover`")
-            }
+            _ => advice(
+                Remedy::RegainQuorum,
+                format_args!(
+                    "If most disks are lost for good, see {}",
+                    either("`synod recover`", "`Rescued`")
+                ),
+            ),
         };
         Refused(format!(
-            "nobody is primary, and even a forced change needs one: `synod status` tells why. {advice}"
+            "nobody is primary, and even a forced change needs one: {} tells why. {advice}",
+            status()
         ))
     }
 
@@ -520,7 +557,8 @@ impl Change {
             && spare(&census.membership, is_ready) > Some(0)
         {
             format!(
-                "with {all}, the next failure would stop the cluster. Say --force if you want that"
+                "with {all}, the next failure would stop the cluster. Say {} if you want that",
+                force()
             )
         } else {
             return Ok(());
@@ -756,8 +794,12 @@ impl Changing {
             self.is_half_made = true;
             return wait(&format!(
                 "the leader of {0} has joined, and has not caught up yet, so its acceptor does not count. If {0} \
-                 cannot hold the state, say: synod member remove {0} --force",
-                change.member.name
+                 cannot hold the state, {1}",
+                change.member.name,
+                either(
+                    format_args!("say: synod member remove {} --force", change.member.name),
+                    "apply a forced `Change::remove`"
+                )
             ));
         }
         let draft = change.draft(census);
@@ -781,9 +823,10 @@ impl Changing {
         let (change, census) = (&self.change, &self.census);
         change.check_trial(&draft, census)?;
         if !census.membership.is_released && !change.is_forced {
-            return wait(
-                "the last change is not released yet. If it waits for a member that is lost, say --force",
-            );
+            return wait(&format!(
+                "the last change is not released yet. If it waits for a member that is lost, say {}",
+                force()
+            ));
         }
         let too_many =
             || Invalid("these are too many members, or their names are too long".to_owned());

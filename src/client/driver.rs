@@ -35,7 +35,7 @@ use synod_base::queue_map::QueueMap;
 use synod_base::table::Table;
 use synod_paxos::{
     Asking, Handle, LeaderId, Message, Outcome, Refusal, Rejected, RequestId, Session, Settled,
-    StoreFull,
+    StoreFull, Term,
 };
 use thiserror::Error;
 
@@ -255,18 +255,27 @@ impl Driver {
         payload: Arc<[u8]>,
         deadline: Instant,
     ) -> Result<Handle, ClientError> {
-        self.propose_at(self.now(), key, payload, deadline)
+        self.propose_at(self.now(), key, None, payload, deadline)
     }
 
-    /// Like [`propose`](Self::propose), for callers that read the clock once for many commands.
+    /// Like [`propose`](Self::propose), for callers that read the clock once for many commands. With a term, the command
+    /// is conditional.
     pub(crate) fn propose_at(
         &mut self,
         now: Instant,
         key: SessionKey,
+        term: Option<Term>,
         payload: Arc<[u8]>,
         deadline: Instant,
     ) -> Result<Handle, ClientError> {
-        self.submit(NewRequest { session: key, payload, is_read: false, asked_at: now, deadline })
+        self.submit(NewRequest {
+            session: key,
+            payload,
+            is_read: false,
+            term,
+            asked_at: now,
+            deadline,
+        })
     }
 
     /// Sends a read, in a session that proposes nothing.
@@ -278,7 +287,14 @@ impl Driver {
         deadline: Instant,
     ) -> Result<Handle, ClientError> {
         let payload = query;
-        self.submit(NewRequest { session: key, payload, is_read: true, asked_at: now, deadline })
+        self.submit(NewRequest {
+            session: key,
+            payload,
+            is_read: true,
+            term: None,
+            asked_at: now,
+            deadline,
+        })
     }
 
     /// Gives a new request to its session, or keeps it in the backlog.
@@ -318,11 +334,11 @@ impl Driver {
         alias: Option<Handle>,
         now: Instant,
     ) -> Result<Handle, ClientError> {
-        let NewRequest { session: key, payload, is_read, asked_at, deadline } = request;
+        let NewRequest { session: key, payload, is_read, term, asked_at, deadline } = request;
         let wait = Wait { alias, asked_at, is_read, ..Wait::new(now, deadline, payload.len()) };
         self.begin(key, wait, |session, asking| match is_read {
             true => session.read(payload, asking),
-            false => session.propose(payload, asking),
+            false => session.propose_in(term, payload, asking),
         })
     }
 

@@ -368,8 +368,9 @@ impl Survey<'_> {
                  and reach each other"
             }
             false
-                if others()
-                    .any(|other| other.contains(" disk is new") || other.contains("--join")) =>
+                if others().any(|other| {
+                    other.contains(" disk is new") || other.contains("the members have changed")
+                }) =>
             {
                 "See docs/members.md"
             }
@@ -377,7 +378,7 @@ impl Survey<'_> {
                 "Start the same program on all members"
             }
             false => {
-                "Compare its cluster.toml with that of the others: only `synod member` adds members, and docs/recovery.md says \
+                "Compare its cluster.toml with that of the others: only a change of members adds one, and docs/recovery.md says \
                  which other settings cannot be changed"
             }
         };

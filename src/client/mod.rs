@@ -3,14 +3,16 @@
 //! Each request has a unique name. A client sends a request again under the same name until the cluster answers, and
 //! the cluster applies the request only once. Reads need no log entry, and are linearizable too.
 
+pub mod admin;
 pub mod backup;
 pub mod census;
 pub mod change;
 mod confirmation;
-#[cfg(feature = "operator")]
+#[cfg(any(feature = "operator", feature = "simulator"))]
 pub mod cursor;
 pub mod driver;
 pub mod health;
+pub mod introduction;
 mod links;
 pub mod net;
 pub mod status_client;
@@ -29,7 +31,7 @@ use smallvec::SmallVec;
 use synod_base::queue_map::QueueMap;
 use synod_paxos::{
     ClientId, Handle, Instance, Invariants, LeaderId, Outcome, Rejected, RequestId, Session,
-    StoreFull, Unknown, holds,
+    StoreFull, Term, Unknown, holds,
 };
 use thiserror::Error;
 
@@ -308,7 +310,8 @@ struct QueueState {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    New,
+    /// With a term, the command is conditional.
+    New(Option<Term>),
     /// The request was sent before under this name.
     Again(RequestId),
     Read,
@@ -360,7 +363,20 @@ impl SharedClient {
     /// [`MOST_REQUESTS`] requests have no outcome yet, if the commands of these requests have [`MOST_BYTES`] bytes in
     /// total, or if the network has failed for good.
     pub fn submit(&self, command: &[u8], within: Duration) -> Result<Pending, ClientError> {
-        self.0.0.submit(Kind::New, command, within)
+        self.0.0.submit(Kind::New(None), command, within)
+    }
+
+    /// Like [`submit`](Self::submit), for a command that is applied only while `term` is the last one in the log. Otherwise
+    /// it is [`Rejected::Deposed`]. So no command of a primary's term is applied after one of a later term.
+    ///
+    /// The term comes from an [`Event`](crate::Event). [`ask_again`](Self::ask_again) cannot repeat such a request.
+    pub fn submit_in(
+        &self,
+        term: Term,
+        command: &[u8],
+        within: Duration,
+    ) -> Result<Pending, ClientError> {
+        self.0.0.submit(Kind::New(Some(term)), command, within)
     }
 
     /// Like [`submit`](Self::submit), for a command that changes nothing: see [`Client::read`].
@@ -510,8 +526,8 @@ impl Worker {
     fn ask(&mut self, submission: Submission, now: Instant) -> Result<(), ClientError> {
         let (command, deadline) = (Arc::clone(&submission.command), submission.deadline);
         let request = match submission.kind {
-            Kind::New => {
-                (self.session, self.driver.propose_at(now, self.session, command, deadline)?)
+            Kind::New(term) => {
+                (self.session, self.driver.propose_at(now, self.session, term, command, deadline)?)
             }
             Kind::Read => (self.reads, self.driver.read(now, self.reads, command, deadline)?),
             Kind::Again(id) => {
@@ -532,11 +548,11 @@ impl Worker {
             for caller in self.waiting.remove(&(session, settled.handle)).unwrap_or_default() {
                 match caller.kind {
                     Kind::Read if settled.outcome == NO_QUERY => {
-                        self.submissions.push_back(Submission { kind: Kind::New, ..caller });
+                        self.submissions.push_back(Submission { kind: Kind::New(None), ..caller });
                         continue;
                     }
                     Kind::Again(_) => _ = self.deadlines.remove(&(caller.deadline, settled.handle)),
-                    Kind::Read | Kind::New => {}
+                    Kind::Read | Kind::New(_) => {}
                 }
                 self.queue.release(caller.command.len());
                 if full.is_some() {

@@ -24,7 +24,7 @@ use crate::net::udp::canonical;
 use crate::system::sockets::is_full;
 use crate::wire::datagram::{BATCH_BYTES, Datagram};
 use crate::wire::gossip::GossipMessage;
-use crate::wire::keys::{Access, Quota};
+use crate::wire::keys::{Access, Keyring, Quota};
 use crate::wire::me::Me;
 use crate::wire::{Header, OpenedDatagram};
 
@@ -137,13 +137,23 @@ impl Net {
     }
 
     fn open(config: &ClusterConfig, is_wakeable: bool) -> io::Result<Self> {
-        let over = |link| Net::over(link, config, Environment::system());
         match &config.settings.own_port {
             Some(port) => {
-                over(Box::new(ThroughMember::new(config, port))).with_local_link(&port.link)
+                let link = Box::new(ThroughMember::new(config, port));
+                Net::over(link, config, Environment::system()).with_local_link(&port.link)
             }
-            None => Ok(over(Box::new(Socket::open(config, &config.client_keys()?, is_wakeable)?))),
+            None => Net::with_keys(config, &config.client_keys()?, is_wakeable),
         }
+    }
+
+    /// Opens a socket of the client's own.
+    pub(crate) fn with_keys(
+        config: &ClusterConfig,
+        keys: &Arc<Keyring>,
+        is_wakeable: bool,
+    ) -> io::Result<Self> {
+        let socket = Socket::open(config, keys, is_wakeable)?;
+        Ok(Net::over(Box::new(socket), config, Environment::system()))
     }
 
     /// Takes a channel of this link, on which the answers arrive.

@@ -20,7 +20,7 @@ impl ClusterConfig {
             (Some(setting), None) => format!("{setting}: {what}"),
             (None, _) => what,
         };
-        Err(ConfigError { line: 0, what })
+        Err(ConfigError::in_code(what))
     }
 
     /// Checks all but the identity. A cluster cannot change that, and may have been founded without a check.

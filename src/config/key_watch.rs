@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 
 use super::key_file::{KEY_FILE, KeyFile};
 use super::{Address, ClusterConfig, MemberConfig};
-use crate::advice::{Remedy, advice};
+use crate::advice::{Remedy, advice, either, list_of_keys};
 use crate::membership::identity::ClusterId;
 use crate::wire::certificates::Certificates;
 use crate::wire::keys::{Access, Key, Keyring, Keys};
@@ -42,6 +42,8 @@ pub(crate) struct KeySource {
     pub named: Option<Arc<Path>>,
     /// `key` of the configuration file. Any key file overrides it.
     pub written: Option<Key>,
+    /// A key from the program. Like the certificates, it takes the place of any file, and is in no text.
+    pub secret: Option<Key>,
     /// They take the place of any file.
     pub certificates: Option<GivenCertificates>,
 }
@@ -94,7 +96,11 @@ impl KeySource {
         }
     }
 
-    fn certified_keys(&self) -> Option<Arc<Keyring>> {
+    /// Returns the keys or certificates that the program has given in place of any file.
+    fn of_program(&self) -> Option<Arc<Keyring>> {
+        if self.certificates.is_none() {
+            return Some(Arc::new(Keyring::new(Keys::only(self.secret?))));
+        }
         let GivenCertificates(certificates) = self.certificates.clone()?;
         Some(Arc::new(Keyring::certified(certificates)))
     }
@@ -112,6 +118,7 @@ impl ClusterConfig {
     /// Without this call, they use `key_file` of the configuration file. Members prefer `cluster.keys` in their folder.
     pub fn set_key_file(&mut self, path: &Path) {
         self.settings.keys.given = Some(path.into());
+        self.settings.keys.secret = None;
     }
 
     /// Makes members and clients prove themselves with these certificates, and read no key file. All members of the
@@ -148,7 +155,10 @@ impl ClusterConfig {
     #[doc(hidden)]
     pub fn client_keys(&self) -> io::Result<Arc<Keyring>> {
         let source = &self.settings.keys;
-        if source.path().is_none() && source.certificates.is_none() {
+        if let Some(keyring) = source.of_program() {
+            return Ok(keyring);
+        }
+        if source.path().is_none() {
             return Ok(Arc::new(Keyring::new(source.without_file(self.id))));
         }
         let mut all = OF_CLIENTS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -157,16 +167,14 @@ impl ClusterConfig {
         if let Some(keyring) = known.and_then(|(.., keyring)| keyring.upgrade()) {
             return Ok(keyring);
         }
-        if let Some(missing) = source.missing().filter(|_| source.certificates.is_none()) {
+        if let Some(missing) = source.missing() {
             tracing::warn!(
                 event = "keys",
-                "this client has no key: {missing}. `synod auth export` at a member writes one"
+                "this client has no key: {missing}. {}",
+                either("`synod auth export` at a member writes one", "Copy it from a member")
             );
         }
-        let keyring = match source.certified_keys() {
-            Some(keyring) => keyring,
-            None => Watch::new(source.clone(), self.id, None).start()?,
-        };
+        let keyring = Watch::new(source.clone(), self.id, None).start()?;
         all.push((source.clone(), self.id, Arc::downgrade(&keyring)));
         Ok(keyring)
     }
@@ -178,7 +186,7 @@ impl ClusterConfig {
     ) -> io::Result<Arc<Keyring>> {
         let (source, mark) =
             (self.settings.keys.clone().in_folder(base), base.join(&member.data).join(HAD_KEYS));
-        if let Some(keyring) = source.certified_keys() {
+        if let Some(keyring) = source.of_program() {
             // Without its folder, the member fails later, and says why.
             let _ = File::create_new(&mark);
             return Ok(keyring);
@@ -198,8 +206,14 @@ impl ClusterConfig {
                 "{name} has no keys, and other machines could reach it. {}",
                 advice(
                     Remedy::MakeKeys,
-                    format_args!(
-                        "Run `synod auth init`, and copy {path} to all members before they start. Their data stays"
+                    either(
+                        format_args!(
+                            "Run `synod auth init`, and copy {path} to all members before they start. Their data stays"
+                        ),
+                        format_args!(
+                            "Write the key file that `SecretKey` describes, and copy it to {path} at all members before they start. \
+                             Their data stays"
+                        )
                     )
                 )
             ),
@@ -283,8 +297,9 @@ impl Watch {
                 None => format!("none is for a {}", least.name()),
             };
             return Err(io::Error::other(format!(
-                "{} has no valid key: {what}. See `synod auth list` at a member",
-                self.path.display()
+                "{} has no valid key: {what}. See {} at a member",
+                self.path.display(),
+                list_of_keys()
             )));
         }
         self.file = Some(file);

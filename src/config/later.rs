@@ -7,7 +7,7 @@ use std::sync::Arc;
 use synod_paxos::LeaderId;
 
 use super::{Address, ClusterConfig, ConfigError, Founders, MAX_MEMBERS, MemberConfig, Settings};
-use crate::advice::{Remedy, advice};
+use crate::advice::{Remedy, advice, current_file, either};
 use crate::membership::identity::Founder;
 use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
 use crate::membership::{MemberRole, Membership};
@@ -129,9 +129,10 @@ impl ClusterConfig {
         let advice = advice(
             Remedy::Move,
             format_args!(
-                "If the others have a quorum, say `synod member move {member}` with its addresses. If not, write the \
-                 new addresses into the file that `synod member list --file` prints, and restart all members with \
-                 that file"
+                "If the others have a quorum, {} with its addresses. If not, write the new addresses into {}, and restart \
+                 all members with that file",
+                either(format_args!("say `synod member move {member}`"), "apply `Change::move_to`"),
+                current_file()
             ),
         );
         let words = format!(

@@ -5,8 +5,10 @@ pub mod key_file;
 pub mod key_watch;
 pub mod later;
 pub mod own_port;
+pub mod pem;
 pub mod resolver;
 pub mod sample;
+pub mod secret_key;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -27,7 +29,7 @@ use thiserror::Error;
 use toml::Spanned;
 
 use self::key_watch::KeySource;
-use crate::advice::listen_everywhere;
+use crate::advice::{either, listen_everywhere};
 use crate::membership::identity::{
     ClusterId, ClusterIdError, ClusterIdentity, Founder, StateDigest,
 };
@@ -234,6 +236,13 @@ pub struct ConfigError {
     pub what: String,
 }
 
+impl ConfigError {
+    /// Creates the error of a configuration that has no file.
+    pub(crate) fn in_code(what: impl Into<String>) -> Self {
+        ConfigError { line: 0, what: what.into() }
+    }
+}
+
 /// The configuration file after parsing, before its values are checked.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -438,7 +447,10 @@ impl File<'_> {
         written: Option<&Spanned<WrittenFounders>>,
         epoch: u32,
     ) -> Result<(), ConfigError> {
-        let advice = "take the file that `synod member list --file` prints";
+        let advice = either(
+            "take the file that `synod member list --file` prints",
+            "take the text of `ClusterConfig::to_toml`",
+        );
         let Some(written) = written else {
             let is_later = epoch > 0 || config.members.iter().any(|it| it.places != [None; 2]);
             return if is_later {
@@ -660,20 +672,7 @@ impl File<'_> {
     }
 
     fn address(&self, written: &Spanned<String>) -> Result<Address, ConfigError> {
-        let text = written.get_ref();
-        match text.parse() {
-            Ok(address) => match unreachable(&address) {
-                Some(what) => self.error(written.span(), what),
-                None => Ok(address),
-            },
-            Err(()) => {
-                let what = format!(
-                    "'{}' is no address: say host:port, as in 127.0.0.1:7101, [::1]:7101 or node1.example.org:7101",
-                    text.escape_default()
-                );
-                self.error(written.span(), what)
-            }
-        }
+        parse_address(written.get_ref()).or_else(|what| self.error(written.span(), what))
     }
 
     fn bind(&self, written: &Spanned<String>) -> Result<IpAddr, ConfigError> {
@@ -687,6 +686,17 @@ impl File<'_> {
             self.error(written.span(), what)
         })
     }
+}
+
+/// Reads an address at which other machines may be able to reach a member.
+pub(crate) fn parse_address(text: &str) -> Result<Address, String> {
+    let Ok(address) = text.parse() else {
+        return Err(format!(
+            "'{}' is no address: say host:port, as in 127.0.0.1:7101, [::1]:7101 or node1.example.org:7101",
+            text.escape_default()
+        ));
+    };
+    unreachable(&address).map_or(Ok(address), Err)
 }
 
 /// Checks the name of a cluster or a member. Names appear in paths, logs and commands, so few characters are allowed.

@@ -6,7 +6,7 @@ use std::io;
 use synod_paxos::{Limits, Quorums, Timing};
 
 use super::key_file::draw_secret;
-use super::{Address, ClusterConfig};
+use super::{Address, ClusterConfig, ConfigError, MemberConfig};
 use crate::membership::identity::ClusterId;
 use crate::membership::party::ROLE_KINDS;
 
@@ -56,6 +56,17 @@ impl ClusterConfig {
         }
         text.push_str(SETTINGS);
         Ok(with_tolerant_timing(&text))
+    }
+
+    /// Returns a new cluster of these members, with the settings of [`sample_on`](Self::sample_on). The members are not checked.
+    pub(crate) fn of_machines(
+        cluster: &str,
+        members: Vec<MemberConfig>,
+    ) -> Result<Self, ConfigError> {
+        let text = without_keys(cluster, 1, || 1).map_err(|error| {
+            ConfigError::in_code(format!("the system gives no random number for its id: {error}"))
+        })?;
+        Ok(ClusterConfig { members, ..with_tolerant_timing(&text).parse()? })
     }
 }
 

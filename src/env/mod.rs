@@ -16,6 +16,7 @@ pub mod histogram;
 pub mod panics;
 pub mod rate_limit;
 pub mod recent;
+pub mod task;
 pub mod threads;
 pub mod tree;
 

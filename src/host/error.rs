@@ -4,7 +4,7 @@ use std::io;
 
 use thiserror::Error;
 
-use crate::advice::{Remedy, advice};
+use crate::advice::{REJOIN, Remedy, advice, either};
 use crate::storage::journal::disk;
 
 /// The error with which a leader or an acceptor has stopped.
@@ -38,7 +38,10 @@ pub enum HostError {
         fate = if *is_replaced { "has got another disk" } else { "was removed from the cluster" },
         advice = advice(
             Remedy::Rejoin,
-            "Switch the machine off, or empty its data directory and start it with --join"
+            either(
+                "Switch the machine off, or empty its data directory and start it with --join",
+                format_args!("Switch the machine off, or {REJOIN}")
+            )
         )
     )]
     Removed {
@@ -71,9 +74,15 @@ pub enum HostError {
 fn put_back() -> String {
     advice(
         Remedy::Rejoin,
-        "If you still have its latest data directory, put that back. If not, start it with --join on an empty one, and \
-         say `synod member replace`. If most members run from older copies, say `synod recover` with the newest. See \
-         docs/recovery.md",
+        either(
+            "If you still have its latest data directory, put that back. If not, start it with --join on an empty one, and \
+             say `synod member replace`. If most members run from older copies, say `synod recover` with the newest. See \
+             docs/recovery.md",
+            format_args!(
+                "If you still have its latest data directory, put that back. If not, {REJOIN}. If most members run from older \
+                 copies, read the newest with `Rescued`. See docs/recovery.md"
+            ),
+        ),
     )
 }
 
@@ -85,7 +94,37 @@ fn remedy(error: &io::Error) -> &'static str {
     }
 }
 
+/// Returns an error with the same kind, code and text.
+pub(crate) fn copy_io_error(error: &io::Error) -> io::Error {
+    match error.raw_os_error() {
+        Some(code) => io::Error::from_raw_os_error(code),
+        None => io::Error::new(error.kind(), error.to_string()),
+    }
+}
+
 impl HostError {
+    pub(crate) fn copy(&self) -> Self {
+        match *self {
+            HostError::Journal(ref error) => HostError::Journal(copy_io_error(error)),
+            HostError::Broken(words) => HostError::Broken(words),
+            HostError::Outdated(ref words) => HostError::Outdated(words.clone()),
+            HostError::Lost { ref member, ref peer } => {
+                HostError::Lost { member: member.clone(), peer: peer.clone() }
+            }
+            HostError::Removed { ref member, epoch, is_replaced } => {
+                HostError::Removed { member: member.clone(), epoch, is_replaced }
+            }
+            HostError::WentBack { ref member, ref peer, remembered, found } => {
+                HostError::WentBack {
+                    member: member.clone(),
+                    peer: peer.clone(),
+                    remembered,
+                    found,
+                }
+            }
+        }
+    }
+
     /// True if the member may be started again. False if the other members refuse the member's journal, or if the
     /// program has a fault.
     #[doc(alias = "is transient")]

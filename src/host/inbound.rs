@@ -25,6 +25,7 @@ use crate::status::{Report, StatusRequest};
 use crate::storage::snapshots::Transfer;
 use crate::wire::datagram::Datagram;
 use crate::wire::gossip::GossipMessage;
+use crate::wire::introduction::{Asker, Introduction};
 use crate::wire::keys::Access;
 use crate::wire::log::LogMessage;
 use crate::wire::notice::Notice;
@@ -63,6 +64,8 @@ pub enum Content<'a> {
     Gossip(GossipMessage),
     Transfer(Transfer),
     Notice(Notice),
+    /// The holder of a member's key asks what the cluster is.
+    Introduction(Asker),
     /// A frame that comes from another cluster, or is addressed to another leader or acceptor. Only its kind is kept.
     Foreign(Kind),
 }
@@ -72,7 +75,7 @@ pub enum Content<'a> {
 pub struct Inbound {
     /// How much of its [`CLIENT_BUDGET`] each client has spent in this turn.
     spent: AHashMap<Id, usize>,
-    /// Limits how often clients are told that they have reached the wrong cluster or addressee.
+    /// Limits how often clients are told which cluster they have reached.
     notices_to_clients: RateLimit,
     /// The same limit for members. It is separate because a misconfigured member retries for ever, and would use up a
     /// shared limit.
@@ -167,6 +170,13 @@ impl Inbound {
             out.reject(header.from, &(datagram.access, kind));
             return Ok(None);
         }
+        if kind == Kind::Introduction
+            && let Introduction::Ask(asker) = opened.message()?
+        {
+            let content = Content::Introduction(asker);
+            let arrival = Arrival { header, src: Id::default(), is_behind: false, content };
+            return Ok(self.notices_to_clients.allows(view.now).then_some(arrival));
+        }
         let is_client = header.from == Party::Client;
         let is_behind = kind == Kind::Protocol && is_client && has_old_membership(&header, view);
         // `Party::Client` as the addressee means that the sender does not know who is at this address. Any leader or
@@ -229,7 +239,12 @@ impl Inbound {
                 Content::Report(opened.message()?)
             }
             (
-                kind @ (Kind::Log | Kind::Report | Kind::Notice | Kind::Transfer | Kind::Receipts),
+                kind @ (Kind::Log
+                | Kind::Report
+                | Kind::Notice
+                | Kind::Transfer
+                | Kind::Receipts
+                | Kind::Introduction),
                 from,
             ) => {
                 out.reject(from, &kind);

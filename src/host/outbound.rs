@@ -146,6 +146,9 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
                 let is_at_address = role.and_then(|role| self.transport.is_at_address(role));
                 encode_one(header, &GossipMessage { is_at_address, ..gossip.clone() })
             }
+            Parcel::Introduction(answer) => {
+                encode_one(Header { channel, ..Header::NOBODYS }, answer)
+            }
             // A notice goes to strangers. With the cluster's id, they could forge the messages of members.
             Parcel::Notice(to, notice) => {
                 encode_one(Header { to: *to, channel, ..Header::NOBODYS }, notice)

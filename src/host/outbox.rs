@@ -23,6 +23,7 @@ use crate::membership::party::Party;
 use crate::status::{Report, StatusRequest};
 use crate::storage::snapshots::Transfer;
 use crate::wire::gossip::GossipMessage;
+use crate::wire::introduction::Introduction;
 use crate::wire::log::LogMessage;
 use crate::wire::notice::Notice;
 use crate::wire::receipt::Receipt;
@@ -59,6 +60,7 @@ pub enum Parcel {
     Refusal(Id, Handshake),
     Gossip(GossipMessage),
     Notice(Party, Notice),
+    Introduction(Introduction),
     Transfer(Transfer),
 }
 

@@ -2,6 +2,7 @@
 //! them.
 
 use stateright::actor::Id;
+use synod_paxos::payload::Payload;
 use synod_paxos::{CommandRef, Message};
 
 use super::Host;
@@ -48,6 +49,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             (Content::Report(report), _) => self.on_report(&header, report),
             (Content::Transfer(transfer), _) => self.on_transfer(&header, src, transfer),
             (Content::Gossip(gossip), _) => self.on_gossip(origin, from, &gossip)?,
+            (Content::Introduction(asker), _) => {
+                self.membership.introduce(origin, &asker, view, out)
+            }
             (Content::Handshake(handshake), Some(admission)) => {
                 admission.on_handshake(datagram.from, &header, &handshake, view, out)?;
             }
@@ -230,13 +234,21 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 return;
             }
         }
-        let allowed = within_quota(src, requests, quota, view, &mut self.outbox);
+        // Only stored logs have pieces. The state machine would get their command without having accepted it.
+        if !are_reads && requests.iter().any(|it| Payload::decode(it.payload).command().is_none()) {
+            self.outbox.reject(Party::Client, &first.id);
+            return;
+        }
+        let mut allowed = within_quota(src, requests, quota, view, &mut self.outbox);
         if allowed.is_empty() {
             return;
         }
-        if !are_reads && let Some(leader) = self.role.leader_mut() {
+        let Some(leader) = self.role.leader_mut() else { return };
+        if !are_reads {
             leader.submitter.tick_for_machine(view, &mut self.outbox);
             self.step_submitted();
+        } else if let Some(millis) = leader.submitter.read_time(view) {
+            allowed = allowed.iter().map(|read| read.read_at(millis)).collect();
         }
         self.step(Input::Requests(src, &allowed));
     }
@@ -246,7 +258,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 fn is_of_peer(from: Party, content: &Content<'_>, view: View<'_>) -> bool {
     match content {
         _ if from == Party::Client => false,
-        Content::Foreign(_) | Content::Notice(_) => false,
+        Content::Foreign(_) | Content::Notice(_) | Content::Introduction(_) => false,
         // A role that waits to be added only guesses its place.
         Content::Gossip(gossip) => {
             view.membership().role(&gossip.role, gossip.disk).is_some_and(|role| role.party == from)

@@ -52,7 +52,7 @@ pub fn run_open_loop(
             let deadline = due_at(number) + load.patience;
             let handle = match load.reads {
                 true => driver.read(now, session, command, deadline)?,
-                false => driver.propose_at(now, session, command, deadline)?,
+                false => driver.propose_at(now, session, None, command, deadline)?,
             };
             open.insert(handle, due_at(number));
         }

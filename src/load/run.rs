@@ -370,7 +370,7 @@ impl LoadGenerator {
             {
                 match self.reads {
                     true => self.driver.read(now, client, command, deadline)?,
-                    false => self.driver.propose_at(now, client, command, deadline)?,
+                    false => self.driver.propose_at(now, client, None, command, deadline)?,
                 };
                 idle.pop_front();
                 if self.every.is_some() {

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use synod_paxos::{MembersError, Outdated};
 use thiserror::Error;
@@ -34,11 +34,15 @@ impl From<StartError> for MemberError {
 
 /// The reason why a member cannot start.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum MemberError {
     /// The configuration has no member with this name, or the member cannot use this state machine or its keys.
     /// The text says why.
     #[error("{0}")]
     Unknown(String),
+    /// No member has told a [`ClusterBuilder`](crate::ClusterBuilder) what the cluster is. The text names the addresses.
+    #[error("{0}")]
+    NoAnswer(String),
     /// The member's own host name cannot be resolved.
     #[error(
         "{address} is where this member is, and cannot be resolved: {source}; mend the name, or {advice}",
@@ -122,13 +126,23 @@ pub enum MemberError {
 }
 
 impl MemberError {
+    /// Returns the error of a folder that cannot be locked or used.
+    pub(super) fn of_folder(path: &Path, source: io::Error) -> Self {
+        let path = path.to_owned();
+        if source.kind() == io::ErrorKind::WouldBlock {
+            return MemberError::InUse { path };
+        }
+        MemberError::Folder { path, source }
+    }
+
     /// True if the same start may succeed later without any change to the configuration or the data, for example
     /// because a host name can be resolved again.
     #[doc(alias = "is transient")]
     pub fn may_pass(&self) -> bool {
         match self {
             MemberError::Bind { source, .. } => source.kind() != io::ErrorKind::AddrNotAvailable,
-            MemberError::Resolve { .. }
+            MemberError::NoAnswer(_)
+            | MemberError::Resolve { .. }
             | MemberError::Folder { .. }
             | MemberError::InUse { .. }
             | MemberError::Random(_)

@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
+use synod_paxos::Term;
 
 use crate::config::ClusterConfig;
+use crate::config::key_watch::KeySource;
 use crate::config::resolver::Resolver;
 use crate::env::bell::Bell;
 use crate::host::membership::gossip::Observer;
@@ -18,7 +20,7 @@ use crate::wire::trial::Room;
 /// The number of events that wait for a slow listener. Beyond it, the oldest event is dropped.
 const KEPT: usize = 64;
 
-/// What a member knows about its cluster, after the primary, the members or the epoch have changed.
+/// What a member knows about its cluster, after the primary, its term, the members or the epoch have changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Event {
@@ -29,6 +31,9 @@ pub struct Event {
     /// The member that this one takes for the primary. It may be out of date, so it cannot serve as a lock. It is
     /// always `None` at a member without a leader.
     pub primary: Option<String>,
+    /// The term of that primary, once this member has applied all commands of earlier terms. A command that is
+    /// [conditional](crate::SharedClient::submit_in) on it has no effect after the next primary has taken over.
+    pub term: Option<Term>,
     /// The names of those members that only follow.
     pub learners: Vec<String>,
 }
@@ -215,12 +220,18 @@ impl Observer for Announcer {
         tried
     }
 
+    fn config(&self, membership: &Membership) -> Option<String> {
+        let mut config = self.config.at(membership);
+        config.settings.keys = KeySource::default();
+        Some(config.to_toml())
+    }
+
     fn room(&self) -> Room {
         Room { memory: self.memory, disk: free_bytes(&self.folder).unwrap_or(Room::UNKNOWN.disk) }
     }
 
-    fn on_primary(&mut self, primary: Option<String>) {
-        self.tell(Event { primary, ..self.last.clone() });
+    fn on_primary(&mut self, primary: Option<String>, term: Option<Term>) {
+        self.tell(Event { primary, term, ..self.last.clone() });
     }
 }
 

@@ -411,12 +411,11 @@ impl<'a> Installation<'a> {
 
     fn lock(&self, path: &Path) -> Result<Box<dyn Folder>, MemberError> {
         self.environment.lock_folder(path).map_err(|source| match source.kind() {
-            io::ErrorKind::WouldBlock => MemberError::InUse { path: path.to_owned() },
             io::ErrorKind::NotFound => {
                 let (path, source) = (path.to_owned(), JournalError::Missing);
                 MemberError::Journal { path, source }
             }
-            _ => MemberError::Folder { path: path.to_owned(), source },
+            _ => MemberError::of_folder(path, source),
         })
     }
 

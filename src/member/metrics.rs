@@ -5,7 +5,7 @@ use std::sync::PoisonError;
 use std::time::SystemTime;
 
 use self::Value::{Counter, FloatCounter, FloatGauge, Gauge, Seconds};
-use super::RunningRole;
+use super::Member;
 use super::run::Probe;
 use crate::env::Environment;
 use crate::env::histogram::Histogram;
@@ -34,6 +34,8 @@ pub struct MetricsReader {
     roles: Vec<(RoleKind, Probe)>,
     data: PathBuf,
     reporter: Reporter,
+    pub(super) cluster: String,
+    pub(super) member: String,
 }
 
 /// The value of one metric, for one set of labels.
@@ -56,9 +58,14 @@ pub(crate) enum Value {
 }
 
 impl MetricsReader {
-    pub(super) fn new(roles: &[RunningRole], data: PathBuf, reporter: Reporter) -> Self {
-        let roles = roles.iter().map(|role| (role.kind, role.running.probe())).collect();
-        MetricsReader { roles, data, reporter }
+    pub(super) fn new(member: &Member) -> Self {
+        MetricsReader {
+            roles: member.roles.iter().map(|role| (role.kind, role.running.probe())).collect(),
+            data: member.data.clone(),
+            reporter: member.reporter(),
+            cluster: member.config().cluster.clone(),
+            member: member.name.clone(),
+        }
     }
 
     /// Returns the metrics of the member and of its [`Reporter`], sorted by name. A role renews most of its values at

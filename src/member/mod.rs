@@ -2,6 +2,7 @@
 //! socket unless both have the same address.
 
 mod alone;
+pub mod builder;
 mod error;
 pub mod events;
 mod first_state;
@@ -9,11 +10,14 @@ mod installation;
 mod listen;
 mod memory;
 pub mod metrics;
+mod openmetrics;
 pub mod reader;
 pub mod rescue;
 pub mod run;
 mod setup;
+mod start;
 mod stopped;
+mod waiting;
 mod watchdog;
 
 use std::collections::BTreeSet;
@@ -21,27 +25,29 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, TryRecvError};
+use crossbeam_channel::Receiver;
 use synod_base::text::unknown;
-use synod_paxos::AnyStateMachine;
+use synod_paxos::{AnyStateMachine, DiskId};
 use thiserror::Error;
 
 pub use self::error::MemberError;
-#[cfg(feature = "full")]
+#[cfg(feature = "simulator")]
 pub use self::error::StartError;
 use self::events::{Announcer, Event, Events, News, try_next};
 pub use self::installation::{Installation, PreparedRole};
 use self::metrics::MetricsReader;
 use self::reader::Reader;
 use self::run::{Ended, Running, run};
+use crate::advice::either;
 use crate::client::SharedClient;
+use crate::client::admin::Admin;
 use crate::client::driver::ClientError;
 use crate::config::own_port::OwnPort;
 use crate::config::resolver::Resolver;
 use crate::config::{ClusterConfig, ConfigError, MemberConfig};
+use crate::env::Environment;
 use crate::env::panics::wrap_hook;
 use crate::env::threads::Native;
-use crate::env::{Environment, LONGEST};
 use crate::host::error::HostError;
 use crate::host::machine::readers::Desk;
 use crate::host::prepared::Prepared;
@@ -69,7 +75,10 @@ fn upgrade_delay(speaks: u8) -> Duration {
 ///
 /// Dropping this value stops the member, as [`stop`](Member::stop) does. Dropping this value also waits until each role
 /// has handled all datagrams received so far, and until any running disk sync has ended. Once the member is dropped,
-/// its sockets and folders are free again.
+/// its sockets and folders are free again. An async task awaits [`shutdown`](Member::shutdown) first.
+///
+/// [`ClusterBuilder::start`](crate::ClusterBuilder::start) is the usual way to get one. The functions here that take a
+/// [`ClusterConfig`] are for programs that keep the cluster's file themselves.
 ///
 /// # Example
 ///
@@ -97,6 +106,8 @@ pub struct Member {
     news: News,
     desk: Option<Arc<Desk>>,
     reporter: Reporter,
+    /// The disks of the roles, unless the cluster had named all of them before this start.
+    new_disks: Option<Vec<DiskId>>,
     /// The folder with the journals.
     data: PathBuf,
     /// It is dropped after the roles.
@@ -175,6 +186,9 @@ impl Conditions {
 impl Member {
     /// Creates all missing or unfinished journals of a member that has never run. Relative paths in the configuration
     /// start at the folder `base`. A configuration that was changed in code must pass the checks of a file.
+    ///
+    /// Call it only before the very first start: otherwise a cluster of one could not tell that its disk is lost. For a
+    /// file from `synod init`, `base` is the folder of the file, and without `--host` the journals exist already.
     pub fn create(config: &ClusterConfig, base: &Path, name: &str) -> Result<(), MemberError> {
         config.check().map_err(invalid)?;
         Installation::new(config, base, name, &Environment::system())?.create_journals()
@@ -262,6 +276,7 @@ impl Member {
         }
         warn_if_open(name, &keys);
         Prepared::together(roles.iter_mut().map(|(_, it, _)| &mut it.role).collect());
+        let new_disks = new_disks(roles.iter().map(|(_, prepared, _)| prepared).collect());
         let first = roles.first().map(|(_, prepared, _)| &prepared.role.services);
         // The leader comes first, if there is one.
         let desk =
@@ -280,6 +295,7 @@ impl Member {
             news,
             desk,
             reporter,
+            new_disks,
             data: base.join(&installation.member.data),
             config: OwnConfig(own_config),
         })
@@ -334,6 +350,12 @@ impl Member {
         SharedClient::new(self.config())
     }
 
+    /// Lets async tasks change the members, ask for their health, and make backups. It reaches the members as a
+    /// [`client`](Self::client) does.
+    pub fn admin(&self) -> Admin {
+        Admin::new(self.config())
+    }
+
     /// Returns the configuration with which this member has started. Whatever is given it, such as a [`Change`](crate::Change)
     /// or a [`StatusClient`](crate::StatusClient), reaches the members as a [`client`](Self::client) does.
     pub fn config(&self) -> &ClusterConfig {
@@ -353,7 +375,7 @@ impl Member {
 
     /// Lets the program read the member's metrics, to serve them with its own.
     pub fn metrics(&self) -> MetricsReader {
-        MetricsReader::new(&self.roles, self.data.clone(), self.reporter())
+        MetricsReader::new(self)
     }
 
     /// The name of the member.
@@ -369,54 +391,6 @@ impl Member {
     /// For each role, a channel that closes when the role has ended for any reason.
     pub fn ended(&self) -> impl Iterator<Item = &Receiver<()>> {
         self.roles.iter().map(|role| role.running.ended())
-    }
-
-    /// Waits until all roles take part in the cluster, and returns true once they do. Returns false if some of them
-    /// still wait for other members after the time `within`.
-    ///
-    /// A role may end before it takes part, for example because the other members remember a newer journal. The error
-    /// then contains the reason, and the member no longer has this role. Stop the member in this case. This method also
-    /// reports a role that has ended later.
-    pub fn takes_part(&mut self, within: Duration) -> Result<bool, FailedRole> {
-        let clock = Environment::system();
-        let deadline = clock.now() + within.min(LONGEST);
-        loop {
-            let left = deadline.saturating_duration_since(clock.now());
-            match (self.readiness(), self.roles.first()) {
-                (Some(ready), _) => return ready.map(|()| true),
-                // This returns early if the role ends.
-                (None, Some(role)) if !left.is_zero() => {
-                    _ = role.running.ended().recv_timeout(left.min(GLANCE))
-                }
-                (None, _) => return Ok(false),
-            }
-        }
-    }
-
-    /// Like [`takes_part`](Member::takes_part), for a task under any async runtime, and without a limit of time.
-    pub async fn ready(&mut self) -> Result<(), FailedRole> {
-        self.news.bell.clone().until(|| self.readiness()).await
-    }
-
-    /// Waits until a role ends by itself, for a task under any async runtime. Stop the member then.
-    pub async fn failure(&mut self) -> FailedRole {
-        self.news.bell.clone().until(|| self.take_failed()).await
-    }
-
-    fn take_failed(&mut self) -> Option<FailedRole> {
-        let has_ended =
-            |role: &RunningRole| role.running.ended().try_recv() == Err(TryRecvError::Disconnected);
-        let RunningRole { kind, running, .. } =
-            self.roles.remove(self.roles.iter().position(has_ended)?);
-        Some(FailedRole::new(kind, running.stop()))
-    }
-
-    /// `None` while a role waits. The acceptor of a learner waits for a promotion, and does not count.
-    fn readiness(&mut self) -> Option<Result<(), FailedRole>> {
-        let is_spare =
-            |role: &RunningRole| role.kind == RoleKind::Acceptor && self.news.is_learner();
-        let is_ready = self.roles.iter().all(|role| role.running.takes_part() || is_spare(role));
-        self.take_failed().map(Err).or(is_ready.then_some(Ok(())))
     }
 
     /// Stops all roles, and waits until each role has handled all datagrams received so far. Returns how each role
@@ -443,6 +417,15 @@ impl Member {
     }
 }
 
+/// Returns the disks of these roles, unless the cluster has named all of them.
+fn new_disks(roles: Vec<&PreparedRole>) -> Option<Vec<DiskId>> {
+    let is_named = |PreparedRole { role, .. }: &&PreparedRole| {
+        role.services.membership.gossip.as_ref().is_some_and(|gossip| gossip.was_named(&role.me))
+    };
+    let disks = roles.iter().map(|prepared| prepared.role.journal.disk());
+    (!roles.iter().all(is_named)).then(|| disks.collect())
+}
+
 fn invalid(error: ConfigError) -> MemberError {
     MemberError::Unknown(format!("the configuration is wrong: {error}"))
 }
@@ -451,13 +434,11 @@ fn warn_if_open(name: &str, keys: &Keyring) {
     if keys.read().is_open {
         tracing::warn!(
             event = "keys",
-            "{name} runs without keys: whoever knows the cluster's id can read and write. See `synod auth init`"
+            "{name} runs without keys: whoever knows the cluster's id can read and write. See {}",
+            either("`synod auth init`", "`ClusterConfig::set_key_file`")
         );
     }
 }
-
-/// The interval at which [`Member::takes_part`] looks at the roles.
-const GLANCE: Duration = Duration::from_millis(5);
 
 /// A role of a member that has ended by itself.
 #[derive(Debug, Error)]
@@ -472,6 +453,11 @@ pub struct FailedRole {
 impl FailedRole {
     fn new(kind: RoleKind, ended: Option<Ended>) -> Self {
         FailedRole { kind, end: ended.map_or(End::Panicked, |ended| ended.end) }
+    }
+
+    /// True if a change of members has removed this member, or has given it another disk. Its disk is then no longer needed.
+    pub fn is_removed(&self) -> bool {
+        matches!(self.end, End::Turn(HostError::Removed { .. }))
     }
 
     /// True if a restart of the member may solve the problem. False if the other members refuse the member's journal,

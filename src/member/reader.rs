@@ -5,24 +5,27 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::Deref;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll};
-use std::thread;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{self, Poll, ready};
 use std::time::Duration;
 
-use synod_paxos::Instance;
+use synod_paxos::{Context, Instance};
 use thiserror::Error;
 
-use crate::env::threads::waker;
-use crate::env::{Environment, LONGEST};
-use crate::host::machine::readers::{Desk, Failure, Order, Wanted};
+use crate::env::task::block_for;
+use crate::host::machine::readers::{Desk, Failure, Order, Visitor, Wanted};
 use crate::storage::disk_machine::Place;
 
 /// Looks at the state machine of a [`Member`](crate::Member), at any member that has a leader.
 ///
-/// Each look gives a view of type `V`, which later commands do not change: a clone of a
-/// [`StateMachine`](crate::StateMachine), or the [`View`](crate::DiskMachine::View) of a `DiskMachine`. Read from it as
-/// much and as long as you like. The member goes on meanwhile.
+/// `V` is the type of the [`StateMachine`](crate::StateMachine), such as [`Typed<M>`](crate::Typed), or the
+/// [`View`](crate::DiskMachine::View) of a machine on disk. There are two ways to read it:
+///
+/// - [`read`](Self::read), [`read_stale`](Self::read_stale) and [`wait_for`](Self::wait_for) call a function with the state, and
+///   clone nothing. **The member waits for that function,** so it must be as quick as a command.
+/// - [`current`](Self::current), [`stale`](Self::stale) and [`after`](Self::after) give a view, which later commands do not
+///   change. The member goes on meanwhile. For a state in memory, each view is a clone. Drop one of a database before you
+///   wait, because that cannot reuse what an open transaction may still read.
 ///
 /// While a member has a reader, it learns of commands at once, and not with the next heartbeat.
 ///
@@ -85,7 +88,68 @@ impl<V> Reader<V> {
     }
 
     fn look(&self, wanted: Wanted) -> Look<V> {
-        Look { order: self.desk.as_ref().map(|(desk, _)| desk.order(wanted)), view: PhantomData }
+        self.order(wanted, None)
+    }
+
+    fn order<T>(&self, wanted: Wanted, visitor: Option<Visitor>) -> Look<T> {
+        Look {
+            order: self.desk.as_ref().map(|(desk, _)| desk.order(wanted, visitor)),
+            view: PhantomData,
+        }
+    }
+}
+
+impl<V: 'static> Reader<V> {
+    /// Calls `read` with a state that has all commands which were done before this call, as [`current`](Self::current) does. Its
+    /// [`Context`] has the end of the log, and the cluster's time by this member's clock.
+    pub fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&V, Context) -> T + Send + 'static,
+    ) -> Visit<T> {
+        self.visit_once(Wanted::Current, read)
+    }
+
+    /// Like [`read`](Self::read), with the state that this member has now: see [`stale`](Self::stale).
+    pub fn read_stale<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&V, Context) -> T + Send + 'static,
+    ) -> Visit<T> {
+        self.visit_once(Wanted::Until(Instance(0)), read)
+    }
+
+    /// Calls `find` with this member's state, now and whenever the log has grown, until it returns something.
+    ///
+    /// Several commands may be applied between two calls. To tell watchers of each change, keep a history in the state, and
+    /// read on from a cursor.
+    pub fn wait_for<T: Send + 'static>(
+        &self,
+        find: impl FnMut(&V, Context) -> Option<T> + Send + 'static,
+    ) -> Visit<T> {
+        self.visit(Wanted::Until(Instance(0)), find)
+    }
+
+    fn visit_once<T: Send + 'static>(
+        &self,
+        wanted: Wanted,
+        read: impl FnOnce(&V, Context) -> T + Send + 'static,
+    ) -> Visit<T> {
+        let mut read = Some(read);
+        self.visit(wanted, move |state, context| Some(read.take()?(state, context)))
+    }
+
+    fn visit<T: Send + 'static>(
+        &self,
+        wanted: Wanted,
+        mut find: impl FnMut(&V, Context) -> Option<T> + Send + 'static,
+    ) -> Visit<T> {
+        let visitor = Visitor(Box::new(move |state, context| {
+            let found = match state.downcast_ref() {
+                Some(state) => Ok(find(state, context)?),
+                None => Err(LookError::OtherType(type_name::<V>())),
+            };
+            Some(Arc::new(Found::<T>::new(Some(found))))
+        }));
+        Visit(self.order(wanted, Some(visitor)))
     }
 }
 
@@ -111,10 +175,18 @@ pub struct Look<V> {
     view: PhantomData<fn() -> V>,
 }
 
+impl<V> Drop for Look<V> {
+    fn drop(&mut self) {
+        if let Some(order) = &self.order {
+            order.abandon();
+        }
+    }
+}
+
 impl<V: Send + Sync + 'static> Future for Look<V> {
     type Output = Result<Seen<V>, LookError>;
 
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+    fn poll(self: Pin<&mut Self>, context: &mut task::Context<'_>) -> Poll<Self::Output> {
         let Some(order) = &self.order else { return Poll::Ready(Err(LookError::NoLeader)) };
         order.poll(context.waker()).map(|delivery| match delivery {
             Ok((view, end, time, place)) => Ok(Seen {
@@ -126,22 +198,41 @@ impl<V: Send + Sync + 'static> Future for Look<V> {
             Err(Failure::Ended) => Err(LookError::Ended),
             Err(Failure::Differs) => Err(LookError::Differs),
             Err(Failure::Machine(words)) => Err(LookError::Machine(words)),
+            Err(Failure::Panicked) => Err(LookError::Panicked),
         })
     }
 }
 
 impl<V: Send + Sync + 'static> Look<V> {
     /// Blocks until the view is there, but for at most this time.
-    pub fn wait(mut self, within: Duration) -> Result<Seen<V>, LookError> {
-        let (clock, waker) = (Environment::system(), waker(thread::current()));
-        let deadline = clock.now() + within.min(LONGEST);
-        loop {
-            if let Poll::Ready(seen) = Pin::new(&mut self).poll(&mut Context::from_waker(&waker)) {
-                return seen;
-            }
-            let left = deadline.checked_duration_since(clock.now()).filter(|left| !left.is_zero());
-            thread::park_timeout(left.ok_or(LookError::Timeout)?);
-        }
+    pub fn wait(self, within: Duration) -> Result<Seen<V>, LookError> {
+        block_for(within, self).unwrap_or(Err(LookError::Timeout))
+    }
+}
+
+/// The result of a visitor, until it is taken.
+type Found<T> = Mutex<Option<Result<T, LookError>>>;
+
+/// The result of a function that [reads](Reader::read) the state. A task awaits it under any async runtime, and a thread calls
+/// [`wait`](Visit::wait). Dropping it gives it up.
+#[derive(Debug)]
+#[must_use = "the function may not be called if this is dropped"]
+pub struct Visit<T>(Look<Found<T>>);
+
+impl<T: Send + 'static> Future for Visit<T> {
+    type Output = Result<T, LookError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut task::Context<'_>) -> Poll<Self::Output> {
+        let found = ready!(Pin::new(&mut self.0).poll(context))?;
+        let found = found.lock().unwrap_or_else(PoisonError::into_inner).take();
+        found.map_or(Poll::Pending, Poll::Ready)
+    }
+}
+
+impl<T: Send + 'static> Visit<T> {
+    /// Blocks until the result is there, but for at most this time.
+    pub fn wait(self, within: Duration) -> Result<T, LookError> {
+        block_for(within, self).unwrap_or(Err(LookError::Timeout))
     }
 }
 
@@ -188,9 +279,7 @@ impl<V> Deref for Seen<V> {
 #[non_exhaustive]
 pub enum LookError {
     /// The time of [`Look::wait`] is over.
-    #[error(
-        "the member does not have this state yet: `synod status` tells whether it lacks a quorum"
-    )]
+    #[error("the member does not have this state yet: it may lack a quorum")]
     Timeout,
     /// The member has stopped.
     #[error("the member has stopped")]
@@ -203,10 +292,13 @@ pub enum LookError {
     Differs,
     /// The reader was made for this type, and the views have another.
     #[error(
-        "the views of this state machine are no {0}: take a StateMachine's own type, or a DiskMachine's View"
+        "the views of this state machine are no {0}: take the type of the machine in memory, such as Typed<M>, or the View of one on disk"
     )]
     OtherType(&'static str),
     /// The state machine has failed to make a view, for this reason.
     #[error("the state machine gives no view: {0}")]
     Machine(String),
+    /// The function that reads the state has panicked.
+    #[error("the function that reads the state has panicked")]
+    Panicked,
 }

@@ -234,14 +234,10 @@ impl Rescued {
     /// Raises the revision above all that the old cluster can have had, and returns it. Returns `None` if the state
     /// machine has no revisions.
     pub(crate) fn raise_revision(&mut self) -> Result<Option<u64>, String> {
-        if !self.snapshot.machine.has_revision() {
-            return Ok(None);
-        }
         let mut state = self.stored();
-        let by = state.max_later_revisions(Environment::system().since_1970());
-        let revision = state.bump_revision(by)?;
+        let revision = state.raise_revision(Environment::system().since_1970())?;
         self.snapshot = state.snapshot;
-        Ok(Some(revision))
+        Ok(revision)
     }
 
     pub(crate) fn stored(&self) -> Stored {

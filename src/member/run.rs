@@ -4,11 +4,11 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
 use synod_paxos::State;
 use synod_paxos::limits::MAX_DATAGRAM;
 
@@ -19,7 +19,7 @@ use crate::env::histogram::Histogram;
 use crate::env::threads::Native;
 use crate::host::Host;
 use crate::host::actor::HostedActor;
-use crate::host::error::HostError;
+use crate::host::error::{HostError, copy_io_error};
 use crate::host::liveness::keep_alive::KeepAlive;
 use crate::host::membership::admission::Admission;
 use crate::host::prepared::Prepared;
@@ -40,10 +40,26 @@ pub struct Running {
     address: SocketAddr,
     probe: Probe,
     takes_part: Arc<AtomicBool>,
-    stop: Box<dyn Fn() + Send>,
-    /// The handle of the role's thread; `None` once the thread was joined.
-    thread: Option<JoinHandle<Ended>>,
+    thread: Arc<RoleThread>,
+    /// A copy of the reason why the role has ended. It stays empty after a panic.
+    end: Arc<OnceLock<End<HostError>>>,
     ended: Receiver<()>,
+}
+
+/// The thread of a role, which any other thread can stop. It has the function that tells the role to stop. That keeps the
+/// socket open, so it goes once the thread is joined.
+pub(crate) struct RoleThread(Mutex<Option<(Box<TellToStop>, JoinHandle<Ended>)>>);
+
+type TellToStop = dyn Fn() + Send;
+
+impl RoleThread {
+    /// Stops the role, and waits until it has ended. Only the first caller gets the result.
+    pub(crate) fn stop(&self) -> Option<Ended> {
+        let mut running = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (tell_to_stop, handle) = running.take()?;
+        tell_to_stop();
+        handle.join().ok()
+    }
 }
 
 /// What another thread can see of a role. It does not keep the socket open.
@@ -114,17 +130,33 @@ pub fn run<A: HostedActor, S: Source>(
     };
     let speaker = speaker.start(interval)?;
     let quic_timer = if ear.is_owner() { Some(QuicTimer::start(Arc::clone(&ear))?) } else { None };
+    let end = Arc::<OnceLock<_>>::default();
+    let own_end = Arc::clone(&end);
     let body = move || {
         let _alive = (alive, RingsAtEnd(bell));
         let _threads = (speaker, quic_timer);
-        live(pump, start, |host| redirect_clients(host, &ear, &clock))
+        let ended = live(pump, start, |host| redirect_clients(host, &ear, &clock));
+        own_end.get_or_init(|| copy_of(&ended.end));
+        ended
     };
-    let thread = Some(thread::Builder::new().name(name).spawn(body)?);
+    let handle = thread::Builder::new().name(name).spawn(body)?;
     let stop = Box::new(move || {
         keep_alive.stop();
         stopper.stop();
     });
-    Ok(Running { address, probe, takes_part, stop, thread, ended })
+    let thread = Arc::new(RoleThread(Mutex::new(Some((stop, handle)))));
+    Ok(Running { address, probe, takes_part, thread, end, ended })
+}
+
+/// Copies the reason for an end, so that each task which waits for the role can be told.
+fn copy_of(end: &End<HostError>) -> End<HostError> {
+    match end {
+        End::Stopped => End::Stopped,
+        End::Source(error) => End::Source(copy_io_error(error)),
+        End::Turn(error) => End::Turn(error.copy()),
+        End::Panicked => End::Panicked,
+        End::Thread(error) => End::Thread(copy_io_error(error)),
+    }
 }
 
 /// The thread that runs a role's [`KeepAlive`].
@@ -246,13 +278,18 @@ impl Running {
 
     /// Stops the role after it has handled all datagrams in its queue. A leader ends the command that it is applying,
     /// and leaves a backlog to its next start. Returns `None` if the role panicked.
-    pub fn stop(mut self) -> Option<Ended> {
-        self.wait()
+    pub fn stop(self) -> Option<Ended> {
+        self.thread.stop().or_else(|| Some(Ended { end: copy_of(self.end.get()?), state: None }))
     }
 
-    fn wait(&mut self) -> Option<Ended> {
-        (self.stop)();
-        self.thread.take()?.join().ok()
+    /// Returns why the role has ended; `None` while it runs.
+    pub(crate) fn end(&self) -> Option<End<HostError>> {
+        let has_ended = self.ended.try_recv() == Err(TryRecvError::Disconnected);
+        has_ended.then(|| self.end.get().map_or(End::Panicked, copy_of))
+    }
+
+    pub(crate) fn thread(&self) -> Arc<RoleThread> {
+        Arc::clone(&self.thread)
     }
 }
 
@@ -261,7 +298,7 @@ impl Running {
 /// directory are free again.
 impl Drop for Running {
     fn drop(&mut self) {
-        self.wait();
+        self.thread.stop();
     }
 }
 

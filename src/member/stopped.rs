@@ -80,10 +80,9 @@ impl StoppedMember {
         let StoppedMember { data, cluster, .. } = &unlocked;
         let share = |kind: RoleKind| {
             let path = data.join(kind.name());
-            let folder = environment.share_folder(&path).map_err(|source| match source.kind() {
-                io::ErrorKind::WouldBlock => MemberError::InUse { path: path.clone() },
-                _ => MemberError::Folder { path: path.clone(), source },
-            })?;
+            let folder = environment
+                .share_folder(&path)
+                .map_err(|source| MemberError::of_folder(&path, source))?;
             check_machine(&*folder, name_of(machine, &cluster.machine))
                 .map_err(|source| MemberError::Peers { path, source })?;
             Ok(folder)

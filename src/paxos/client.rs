@@ -9,6 +9,7 @@ use super::message::{ClientId, Message, RequestId};
 use super::node::{Step, Timer};
 use super::session::{Asking, Outcome, Session, Settled};
 use super::setup::Setup;
+use super::term::Term;
 
 /// The fixed configuration of a client.
 #[derive(Clone, Debug)]
@@ -35,6 +36,8 @@ pub struct Script {
     pub reads: Vec<Arc<[u8]>>,
     /// Whether the reads are local ones.
     pub reads_locally: bool,
+    /// The term on which the commands are conditional.
+    pub term: Option<Term>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -115,7 +118,7 @@ impl Client {
     fn propose(&self, state: &mut State, most: u64, asking: &mut Asking) {
         let until = self.script.commands.min(state.asked.saturating_add(most));
         while state.asked < until {
-            state.session.propose(self.script.payload(state.asked), asking);
+            state.session.propose_in(self.script.term, self.script.payload(state.asked), asking);
             state.asked += 1;
         }
     }

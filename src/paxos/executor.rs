@@ -20,6 +20,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use synod_base::queue_map::QueueMap;
@@ -30,10 +31,15 @@ use super::invariants::{Invariants, holds};
 use super::leader::snapshot::Snapshot;
 use super::limits::{Limits, MAX_COMMAND, REMEMBERED};
 use super::log_time::LogTime;
-use super::machine::{Answer, AnyStateMachine, Checkpointed, Panic};
+use super::machine::{Answer, AnyStateMachine, Checkpointed, Context, Panic};
 use super::message::{ClientId, CommandRef, Instance, Message, Refusal, RequestId, StoreFull};
-use super::pieces::{INCOMPLETE, Joined, Payload, Pieces};
+use super::payload::Payload;
+use super::pieces::{INCOMPLETE, Joined, Pieces};
 use super::rules::Rules;
+use super::term::{LogTerm, Term};
+
+/// What a session remembers of a conditional command that has had no effect. No real reply is too long at this length.
+const DEPOSED: Answer = Answer::TooLong(1);
 
 /// The state machine, the instances of the applied commands, and the client sessions.
 ///
@@ -58,6 +64,11 @@ impl Executor {
 
     pub fn epoch(&self) -> &Epoch {
         &self.epoch
+    }
+
+    /// Returns the [term](super::term) of the log.
+    pub fn term(&self) -> Option<Term> {
+        self.sessions.term.0
     }
 
     pub fn machine(&self) -> &AnyStateMachine {
@@ -136,24 +147,16 @@ impl Executor {
         Retention { lease, reply_bytes }: Retention,
         rules: &Rules,
     ) -> bool {
-        if let Some(time) = command.time() {
-            self.sessions.tick(instance, time, lease);
-            if let Some(stamp) = command.stamp() {
-                self.sessions.time.set_stamp(instance, stamp, command.id.client.lease_start);
-            }
-            self.machine.set_time(instance, self.sessions.time.now());
-            return false;
-        }
-        if command.is_close() {
-            let next = (rules.closes)(&self.epoch, instance, command.payload);
-            return next.map(|next| self.epoch = next).is_some();
+        if !command.is_for_machine() {
+            return self.execute_own(instance, command, lease, rules);
         }
         if self.sessions.recent.front().is_some_and(|(oldest, _)| oldest.plus(lease) <= instance) {
             self.sessions.expire(instance, lease, rules);
         }
         let id = command.id;
         let position = self.count();
-        let Sessions { clients, recent, reply_bytes: kept, time, pieces, .. } = &mut self.sessions;
+        let Sessions { clients, recent, reply_bytes: kept, time, pieces, term, .. } =
+            &mut self.sessions;
         let session = match clients.get_mut(&id.client) {
             Some(session) => session,
             None if (rules.may_open)(id.client, instance, time.lease_at(instance, lease)) => {
@@ -170,7 +173,8 @@ impl Executor {
         let machine = &mut self.machine;
         let before = &self.applied;
         let answer = match Payload::decode(command.payload) {
-            Payload::Command(payload) => {
+            Payload::Conditional(wanted, _) if !(rules.is_in_term)(wanted, term.0) => DEPOSED,
+            Payload::Command(payload) | Payload::Conditional(_, payload) => {
                 let command = CommandRef { payload, ..command };
                 machine.apply(instance, command, before, log, spare, rules)
             }
@@ -185,12 +189,39 @@ impl Executor {
                 Joined::Incomplete => INCOMPLETE,
             },
         };
+        if answer != DEPOSED {
+            self.applied.push(instance);
+        }
         *kept += answer.reply_bytes();
         *kept -= session.remember(command, Done { instance, position, answer });
         recent.push_back((instance, id));
-        self.applied.push(instance);
         if *kept > reply_bytes {
             self.sessions.evict_replies(reply_bytes, rules);
+        }
+        false
+    }
+
+    /// Executes a tick, a takeover or a Close. Returns true if it has closed the epoch.
+    fn execute_own(
+        &mut self,
+        instance: Instance,
+        command: CommandRef<'_>,
+        lease: u64,
+        rules: &Rules,
+    ) -> bool {
+        if let Some(time) = command.time() {
+            self.sessions.tick(instance, time, lease);
+            if let Some(stamp) = command.stamp() {
+                self.sessions.time.set_stamp(instance, stamp, command.id.client.lease_start);
+            }
+            self.machine.set_time(instance, self.sessions.time.now());
+        } else if let Some(term) = command.takes_over() {
+            self.sessions.term = LogTerm(Some((rules.term_after)(self.term(), term)));
+        } else if command.is_close()
+            && let Some(next) = (rules.closes)(&self.epoch, instance, command.payload)
+        {
+            self.epoch = next;
+            return true;
         }
         false
     }
@@ -198,7 +229,23 @@ impl Executor {
     /// The reply to a request. Returns `None` if the request was not applied, or if its answer is forgotten.
     #[inline(always)]
     pub fn reply(&self, id: RequestId) -> Option<Message> {
-        self.sessions.answer(id).cloned().map(|done| Message::Reply { id, done })
+        let done = self.sessions.answer(id)?;
+        if done.answer == DEPOSED {
+            return Some(Message::Refused { id, reason: Refusal::Deposed });
+        }
+        Some(Message::Reply { id, done: done.clone() })
+    }
+
+    /// Asks the state machine for the answer to a read. `end` is the end of the log, and `reply` a buffer.
+    #[inline]
+    pub(super) fn query(
+        &self,
+        read: CommandRef<'_>,
+        end: Instance,
+        reply: &mut Vec<u8>,
+    ) -> Option<Answer> {
+        let time = Duration::from_millis(read.read_time().max(self.sessions.time.now()));
+        self.machine().query(Context::new(end, time), read.payload, reply)
     }
 
     /// The message that answers a request after its command was chosen and executed.
@@ -272,23 +319,15 @@ impl Executor {
         }
     }
 
-    fn may_grow(&self, payload: &[u8]) -> bool {
-        match Payload::decode(payload) {
-            Payload::Command(command) => self.machine().may_grow(command),
-            Payload::Piece(_) => true,
+    /// Checks that the state machine accepts a client's command, and that there is memory for what it may add.
+    /// `must_wait` says whether the log, to which every command adds, must become shorter first.
+    pub(crate) fn takes(&self, payload: &[u8], must_wait: bool, limit: u64) -> Result<(), Refusal> {
+        let command = Payload::decode(payload).command();
+        if command.is_some_and(|command| !self.machine().accepts(command)) {
+            return Err(Refusal::Malformed);
         }
-    }
-
-    /// Checks that there is memory for what a command may add to the state machine. `must_wait` says
-    /// whether the log, to which every command adds, must become shorter first.
-    pub(crate) fn has_memory(
-        &self,
-        payload: &[u8],
-        must_wait: bool,
-        limit: u64,
-    ) -> Result<(), Refusal> {
         let bytes = self.machine().footprint();
-        if bytes >= limit && self.may_grow(payload) {
+        if bytes >= limit && command.is_none_or(|command| self.machine().may_grow(command)) {
             return Err(Refusal::StoreFull(StoreFull { bytes, limit, is_quota: false }));
         }
         if must_wait { Err(Refusal::Overloaded) } else { Ok(()) }
@@ -378,6 +417,9 @@ pub struct Sessions {
     /// The same holds for these.
     #[serde(skip)]
     pub pieces: Pieces,
+    /// And for this.
+    #[serde(skip)]
+    pub term: LogTerm,
 }
 
 impl Sessions {

@@ -62,6 +62,7 @@ pub mod log_time;
 pub mod machine;
 mod message;
 mod node;
+pub mod payload;
 pub mod pieces;
 pub mod quorum;
 mod rules;
@@ -70,6 +71,7 @@ pub mod setup;
 pub mod spans;
 mod storage;
 pub mod succession;
+pub mod term;
 #[cfg(test)]
 mod tests;
 
@@ -92,6 +94,7 @@ pub use rules::PAXOS;
 pub use session::{Asking, Handle, Outcome, Rejected, Session, Settled, Unknown};
 pub use setup::Setup;
 pub use storage::{Record, Saving, Standing, Storage};
+pub use term::Term;
 
 pub use client::Client;
 // Mutants and reduced systems replace parts of the protocol.

@@ -27,7 +27,7 @@ use super::message::Instance;
 /// A replicated state machine.
 ///
 /// Implement [`apply`](StateMachine::apply), [`snapshot`](StateMachine::snapshot) and
-/// [`restore`](StateMachine::restore). All other methods are optional.
+/// [`restore`](StateMachine::restore). All other methods are optional. `TypedMachine` does that for you, with serde.
 ///
 /// ```
 /// # use synod_paxos as synod;
@@ -59,8 +59,8 @@ use super::message::Instance;
 ///
 /// Every leader runs a copy of the state machine, and all copies must reach the same state. The
 /// result of a command may depend only on the state and on the command, not on a clock, randomness
-/// or files. Commands come from clients and are not checked. The state machine should answer a
-/// malformed command with an error.
+/// or files. Commands come from clients. The state machine should not [accept](StateMachine::accepts) a
+/// malformed command, or else answer it with an error.
 ///
 /// # Panics
 ///
@@ -69,7 +69,12 @@ use super::message::Instance;
 /// [`Answer::Panicked`], and the command is not applied again. All leaders skip a command that
 /// panics, even after a restart, because the panic depends only on the state and the command.
 /// Leaders compare their panics. If only some of them panic, as on a full disk, these serve nobody
-/// until an operator has restarted them.
+/// until an operator has restarted them. They do not compare replies, so a local failure must panic, and not
+/// return an error. Leaders wait a second for each other before they answer after a panic, and longer for a slow one that
+/// is about to reach the command. One that has panicked never goes on while most leaders are silent.
+///
+/// A panic in a function that changes nothing stops no member either. After one in `query`, the read is answered with
+/// [`Answer::Panicked`]. One in `due`, `all_due` or `elected` gives no command, and one in `size` or `footprint` counts as 0.
 ///
 /// After a panic, the leader clones an earlier state and applies the later commands to it again.
 /// This recovery clones the state twice, and replays at most the commands since the previous
@@ -94,6 +99,24 @@ use super::message::Instance;
 /// [`size`](StateMachine::size) too, so that snapshots are not written too often, and
 /// [`may_grow`](StateMachine::may_grow), so that primaries refuse commands before the members run
 /// out of memory. For a state that lives on disk, implement `DiskMachine` instead.
+///
+/// # Versions
+///
+/// A member that restarts loads its last snapshot, and applies all later commands again. So a new program must apply old
+/// commands as before. To change what they do, the state machine needs a [name](StateMachine::name):
+///
+/// 1. Return a higher [`version`](StateMachine::version). [`upgrade`](StateMachine::upgrade) tells the state machine when to
+///    switch.
+/// 2. Restart one member after the other with the new program. Until the next step, you can go back.
+/// 3. Once all leaders run it, the primary writes the version into the log. A leader with the old program then refuses to
+///    start, or stops at that entry.
+/// 4. Before a client sends a command that only the new version knows, call `StatusClient::wait_for_version`.
+///
+/// # Backups
+///
+/// A backup has the name of its state machine, and only a program with that name restores it. If a name is missing, the
+/// `init --from` of a `cli::Application` tries to restore the state, unless that is on disk. `synod init --from` refuses
+/// the backups of an `Application` with a named state machine, and takes those of other programs with a warning.
 pub trait StateMachine: Clone + Send + Sync + 'static {
     /// Applies a command, and returns the reply to its client. A reply may have at most 32 KiB; if
     /// it is longer, the client gets only its length: [`Answer::TooLong`].
@@ -127,10 +150,29 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
         false
     }
 
+    /// Does the same as [`query`](StateMachine::query), and also gets the end of the log. With
+    /// [`reads_time`](StateMachine::reads_time), the context has the cluster's time, which goes on while no command is
+    /// applied. It is not saved, so the first commands of the next primary may get a slightly earlier one.
+    #[inline]
+    fn query_at(&self, context: Context, command: &[u8], reply: &mut Vec<u8>) -> bool {
+        let _ = context;
+        self.query(command, reply)
+    }
+
+    /// Whether these bytes are a command at all. The primary rejects all others before they reach the log. The result must
+    /// not depend on the state, and a newer program must accept all that an older one does.
+    fn accepts(_command: &[u8]) -> bool {
+        true
+    }
+
     /// A command that the state machine wants at this time since 1970, such as one that deletes expired
     /// entries. The primary asks at least once for each heartbeat, so this method must be fast. It
     /// proposes the command like a client. Other commands may come first, and this one may be lost.
     /// With [`reads_time`](StateMachine::reads_time), its [`Context::time`] is at least this time.
+    ///
+    /// After an outage, the time is only as right as the clocks. To let durations survive a wrong clock, renew them in the
+    /// command of [`elected`](StateMachine::elected). A wrapper of `KvStore` must pass on this method and
+    /// [`all_due`](StateMachine::all_due), or keys expire late or never.
     fn due(&self, _time: Duration) -> Option<Vec<u8>> {
         None
     }
@@ -218,7 +260,7 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
 
     /// Returns a checksum of the whole state. Leaders compare their digests at one place in the log, so that a state
     /// machine that is not deterministic is noticed. A leader serves nobody while more than half of the voting leaders
-    /// agree on another digest.
+    /// agree on another digest. Without such a majority all serve, and the metric `synod_state_differs` is 1 at each.
     ///
     /// Equal states must have equal digests on every machine, and after a [`restore`](StateMachine::restore).
     /// `std`'s `Hash` does not promise that. To compute digests in another way, roll out a new
@@ -232,7 +274,12 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
 
     /// The name of the state machine: up to 32 letters, digits, `-` and `_`. Members take part
     /// together only if their state machines have the same name. Without a name of its own, a state
-    /// machine is called `unnamed`, which tells it only from the machines of this crate.
+    /// machine is called `unnamed`, which tells it only from the machines of this crate. The setting `machine` in the
+    /// cluster's file has no effect on a program's own state machine: leave it as it is.
+    ///
+    /// To name the state machine of a running cluster, restart one member after the other, also those that have only an
+    /// acceptor. Each waits until a quorum uses the name, so clients wait for a moment. From then on, these members refuse
+    /// to start with another name.
     fn name() -> Option<&'static str> {
         None
     }

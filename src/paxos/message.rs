@@ -13,6 +13,7 @@ use super::executor::Done;
 use super::leader::snapshot::Snapshot;
 use super::limits::PAGE;
 use super::spans::places;
+use super::term::Term;
 
 /// The index of a leader among the cluster's leaders, counted from 0. Leaders are displayed as
 /// `L1`, `L2` and so on.
@@ -146,6 +147,7 @@ impl fmt::Display for ClientId {
         match self.number {
             CLOCK => f.write_str("clock"),
             CLOSER => f.write_str("Close"),
+            SUCCESSOR => f.write_str("takeover"),
             number => write!(f, "C{}", number.saturating_add(1)),
         }
     }
@@ -201,7 +203,7 @@ pub struct Command {
     /// The client has received the answers to all its requests below this sequence number, so
     /// leaders can forget these answers.
     pub acknowledged: u64,
-    /// The input of the state machine, as a [`Payload`](crate::pieces::Payload).
+    /// The input of the state machine, as a [`Payload`](crate::payload::Payload).
     #[serde(with = "crate::encoding::bytes")]
     pub payload: Arc<[u8]>,
 }
@@ -219,10 +221,13 @@ const CLOSER: u128 = u128::MAX - 2;
 /// The client number under which a primary proposes what the state machine says is due.
 const ALARM: u128 = u128::MAX - 3;
 
+/// The client number under which a new primary proposes its [takeover](super::term).
+const SUCCESSOR: u128 = u128::MAX - 4;
+
 /// A read acknowledges nothing. With this number in that field, it is [local](super::leader::local_reads).
 const LOCAL: u64 = 1;
 
-/// With this number, a follower asks another one to relay a local read.
+/// With this number, a follower asks another one to relay a local read. A higher one is the time of a read.
 const RELAYED: u64 = 2;
 
 /// With this bit in the sequence number of a tick, the lower bits are a [stamp](super::log_time::Stamp), or zero to end
@@ -277,9 +282,19 @@ impl Command {
     /// log ends at `end`.
     #[doc(hidden)]
     pub fn elected(payload: &[u8], ballot: Ballot, end: Instance) -> Self {
+        Command::own(ALARM, end, payload).under(ballot)
+    }
+
+    /// The command with which this [term](super::term) begins. The log ends at `end`.
+    #[doc(hidden)]
+    pub fn takeover(term: Term, end: Instance) -> Self {
+        Command::own(SUCCESSOR, end, &term.encode()).under(term.ballot())
+    }
+
+    /// Gives the command a name that no command of another ballot has.
+    fn under(self, ballot: Ballot) -> Self {
         let sequence = 1 << 48 | u64::from(ballot.round) << 16 | u64::from(ballot.leader.0);
-        let command = Command::own(ALARM, end, payload);
-        Command { id: RequestId { sequence, ..command.id }, acknowledged: sequence, ..command }
+        Command { id: RequestId { sequence, ..self.id }, acknowledged: sequence, ..self }
     }
 
     fn own(number: u128, lease_start: Instance, payload: &[u8]) -> Self {
@@ -306,7 +321,7 @@ impl CommandRef<'_> {
     /// Whether only a primary may submit this command.
     #[inline]
     pub fn is_reserved(&self) -> bool {
-        matches!(self.id.client.number, ALARM | CLOSER | CLOCK | ACTIVATOR)
+        matches!(self.id.client.number, SUCCESSOR | ALARM | CLOSER | CLOCK | ACTIVATOR)
     }
 
     #[inline]
@@ -329,9 +344,31 @@ impl CommandRef<'_> {
         self.is_local_read() && self.payload.is_empty()
     }
 
-    /// False for ticks and Closes, which only the executor reads.
+    /// Gives a client's read the cluster's time, in milliseconds since 1970. A local read stays as it is.
+    pub fn read_at(self, millis: u64) -> Self {
+        if self.is_local_read() {
+            return self;
+        }
+        CommandRef { acknowledged: millis.max(RELAYED + 1), ..self }
+    }
+
+    /// Returns the time that [`read_at`](Self::read_at) has given to a read, or else 0.
+    pub fn read_time(&self) -> u64 {
+        if self.acknowledged > RELAYED { self.acknowledged } else { 0 }
+    }
+
+    /// False for ticks, takeovers and Closes, which only the executor reads.
     pub fn is_for_machine(&self) -> bool {
-        !matches!(self.id.client.number, CLOSER | CLOCK)
+        !matches!(self.id.client.number, SUCCESSOR | CLOSER | CLOCK)
+    }
+
+    /// Returns the term of a takeover; `None` for all other commands.
+    #[inline]
+    pub fn takes_over(&self) -> Option<Term> {
+        if self.id.client.number != SUCCESSOR {
+            return None;
+        }
+        Term::decode(self.payload).map(|(term, _)| term)
     }
 
     pub fn to_command(self) -> Command {
@@ -598,6 +635,10 @@ pub enum Refusal {
     HistoryFull,
     /// The state machine has reached the primary's limit, and the command may make the state larger.
     StoreFull(StoreFull),
+    /// The state machine does not [accept](crate::StateMachine::accepts) the command.
+    Malformed,
+    /// The command is conditional, and the log had another [term](super::term) when it was chosen.
+    Deposed,
 }
 
 /// The refusal of a command because the state machine has reached its maximum size at the primary.
@@ -626,9 +667,9 @@ impl StoreFull {
 impl fmt::Display for StoreFull {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            StoreFull::FORBIDDEN => f.write_str(
-                "this client may write only below the prefix that `synod auth list` shows",
-            ),
+            StoreFull::FORBIDDEN => {
+                f.write_str("this client may write only below the prefix of its key")
+            }
             StoreFull { bytes, limit, is_quota: true } => write!(
                 f,
                 "the entries below this client's prefix have {bytes} bytes, and its quota is {limit}: delete some, or raise \
@@ -653,6 +694,8 @@ impl fmt::Display for Refusal {
             Refusal::Expired => "the client's session has expired",
             Refusal::Forgotten => "what became of the request is not remembered any more",
             Refusal::HistoryFull => "the history is full",
+            Refusal::Malformed => "the state machine cannot decode the command",
+            Refusal::Deposed => "the term of the command is over",
         })
     }
 }

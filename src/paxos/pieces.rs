@@ -9,7 +9,7 @@
 //! All numbers are little-endian. All pieces of a command have equally many of its bytes. That number is the **stride**,
 //! and is 32 KiB or the [even](Piece::even_stride) one. The last piece overlaps the one before.
 //!
-//! Only its length and its shape tell a piece from a command. So a command that looks like a piece gets a [mark](Payload).
+//! Only its length and its shape tell a piece from a command. So a command that looks like a piece gets a [mark](super::payload).
 //!
 //! **Architecture invariant: half a command is never applied.** If a piece is missing, the last piece has no effect.
 
@@ -36,9 +36,6 @@ const STORED_PIECES: usize = 1024;
 
 const HEAD: usize = 32;
 
-/// No piece has this head.
-const MARK: [u8; HEAD] = [0xff; HEAD];
-
 /// The answer to a last piece that has had no effect. No real reply is too long at this length.
 pub const INCOMPLETE: Answer = Answer::TooLong(0);
 
@@ -47,44 +44,6 @@ const STALE: u64 = 2 * STORED_PIECES as u64;
 
 /// Tells which pieces belong together: a client's number, and a number that this client uses only once.
 pub type Label = (u128, u64);
-
-/// What the payload of a decree stands for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Payload<'a> {
-    Command(&'a [u8]),
-    Piece(Piece<'a>),
-}
-
-impl<'a> Payload<'a> {
-    #[inline]
-    pub fn decode(payload: &'a [u8]) -> Self {
-        if payload.len() <= MAX_COMMAND {
-            return Payload::Command(payload);
-        }
-        match (payload.strip_prefix(&MARK), Piece::decode(payload)) {
-            (Some(command), _) => Payload::Command(command),
-            (None, Some(piece)) => Payload::Piece(piece),
-            (None, None) => Payload::Command(payload),
-        }
-    }
-
-    /// Returns the payload for a command: the command itself, after a mark if it would be read as something else.
-    #[inline]
-    pub fn encode(command: Arc<[u8]>) -> Arc<[u8]> {
-        match Payload::decode(&command) {
-            Payload::Command(read) if read.len() == command.len() => command,
-            _ => [&MARK[..], &command].concat().into(),
-        }
-    }
-
-    /// Returns the size of the whole command.
-    pub fn size(self) -> usize {
-        match self {
-            Payload::Command(command) => command.len(),
-            Payload::Piece(piece) => piece.whole,
-        }
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Piece<'a> {
@@ -111,7 +70,8 @@ impl<'a> Piece<'a> {
     }
 
     /// Returns `None` unless the payload is a sound piece.
-    fn decode(payload: &'a [u8]) -> Option<Self> {
+    #[inline]
+    pub(super) fn decode(payload: &'a [u8]) -> Option<Self> {
         if !(HEAD + MAX_COMMAND..=HEAD + MAX_STRIDE).contains(&payload.len()) {
             return None;
         }
@@ -260,19 +220,6 @@ mod tests {
                 }
                 assert!(execute(pieces, 0, &piece(last)) == joined && pieces.is_empty(), "{size}");
             }
-        }
-    }
-
-    #[test]
-    fn a_command_is_read_as_it_was_given_even_if_it_looks_like_a_piece_or_has_a_mark() {
-        let piece = Piece::of(&command(100_000), (1, 0), MAX_COMMAND, 0);
-        let marked = Payload::encode(Arc::clone(&piece));
-        let plain = [MARK.to_vec(), command(MAX_COMMAND + HEAD), command(1 << 20)];
-        let plain = plain.map(|command| (Arc::from(command), 0));
-        for (command, added) in [(piece, HEAD), (marked, HEAD)].into_iter().chain(plain) {
-            let payload = Payload::encode(Arc::clone(&command));
-            assert_eq!(payload.len(), command.len() + added);
-            assert!(Payload::decode(&payload) == Payload::Command(&command));
         }
     }
 

@@ -29,13 +29,16 @@ use super::message::{
     Ballot, Batch, ClientId, CommandRef, Decree, Instance, LeaderId, Message, Refusal, RequestId,
     Vote,
 };
-use super::pieces::Payload;
+use super::payload::Payload;
 use super::quorum::{AcceptorId, AcceptorSet, Members};
 use super::session::{AfterRefusal, Outcome, Rejected, Unknown};
 use super::storage::{Record, Storage};
+use super::term::Term;
 
 /// The highest vote reported in each instance during phase 1.
 pub type Adopted = BTreeMap<Instance, (Ballot, Decree)>;
+
+type Bytes = Arc<[u8]>;
 
 /// The rules of the protocol.
 ///
@@ -236,7 +239,12 @@ pub struct Rules {
     /// Whether a primary steps down when it asks a successor: no, because that one may never campaign (Ongaro 3.10).
     pub resigns: fn() -> bool,
     /// The payload in which a client sends a command. One that looks like a stored piece gets a mark.
-    pub payload_of: fn(command: Arc<[u8]>) -> Arc<[u8]>,
+    pub payload_of: fn(command: Bytes, term: Option<Term>) -> Bytes,
+    /// The term of the log after a takeover. That of an earlier primary may be chosen late, in an instance that its
+    /// successors have not used (PMS 3).
+    pub term_after: fn(before: Option<Term>, takeover: Term) -> Term,
+    /// Whether a command that is conditional on the term `wanted` is applied (Burrows 2006, 2.4, Chubby's sequencers).
+    pub is_in_term: fn(wanted: Term, of_log: Option<Term>) -> bool,
     /// Whether a decree counts as a piece of a large command, given its stride.
     pub is_piece: fn(stride: usize) -> bool,
     /// Whether a large command is applied, given the number of its pieces that have come, and of all its pieces.
@@ -348,6 +356,8 @@ pub const PAXOS: Rules = Rules {
     keeps_a_copy: Members::is_electable,
     resigns: || false,
     payload_of: Payload::encode,
+    term_after: |before, takeover| before.map_or(takeover, |before| before.max(takeover)),
+    is_in_term: |wanted, of_log| Some(wanted) == of_log,
     is_piece: |_| true,
     is_joined: |come, all| come == all,
     has_command: |instance, applied| instance < applied,

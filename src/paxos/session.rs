@@ -25,6 +25,7 @@ use super::limits::{LARGEST_COMMAND, MAX_COMMAND};
 use super::message::{ClientId, Command, Instance, LeaderId, Message, Refusal, RequestId};
 use super::pieces::INCOMPLETE;
 use super::rules::{PAXOS, Rules};
+use super::term::Term;
 
 /// What a client knows about the outcome of its request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -39,6 +40,7 @@ pub enum Outcome {
 
 /// The reason why a command will never be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Error)]
+#[non_exhaustive]
 pub enum Rejected {
     /// The command has more than 10 MiB, or more than the state machine
     /// [takes](crate::StateMachine::largest_command).
@@ -54,12 +56,18 @@ pub enum Rejected {
     Unreachable,
     /// The client gave up before it sent the command: leaders had answered, but none of them was a
     /// primary that could open a session.
-    #[error("nobody is primary, so nobody has taken it on; synod status tells why")]
+    #[error("nobody is primary, so nobody has taken it on; too many members may be down")]
     NoPrimary,
     /// The client gave up before it sent the command, because too many of its earlier requests were
     /// unanswered.
     #[error("earlier requests were not answered, so it was not sent")]
     NoRoom,
+    /// The state machine does not [accept](crate::StateMachine::accepts) the command, so it has not reached the log.
+    #[error("the state machine cannot decode the command")]
+    Malformed,
+    /// The command was conditional on a [`Term`] that is over.
+    #[error("the term of the command is over: the cluster has elected a primary since")]
+    Deposed,
 }
 
 /// The reason why the outcome of a request is unknown.
@@ -99,6 +107,8 @@ impl Refusal {
         AfterRefusal::Settled(match self {
             Refusal::TooLarge => Outcome::Rejected(Rejected::TooLarge),
             Refusal::HistoryFull => Outcome::Rejected(Rejected::HistoryFull),
+            Refusal::Malformed => Outcome::Rejected(Rejected::Malformed),
+            Refusal::Deposed => Outcome::Rejected(Rejected::Deposed),
             Refusal::Expired | Refusal::Forgotten => Outcome::Unknown(Unknown::Forgotten),
             Refusal::StoreFull(_) => Outcome::Unknown(Unknown::Silence),
             Refusal::Overloaded | Refusal::WindowExceeded => return AfterRefusal::Later,
@@ -293,11 +303,22 @@ impl Session {
 
     #[inline]
     pub fn propose(&mut self, command: Arc<[u8]>, asking: &mut Asking) -> Handle {
+        self.propose_in(None, command, asking)
+    }
+
+    /// Proposes a command. With a term, it is applied only while the log has that term.
+    #[inline]
+    pub fn propose_in(
+        &mut self,
+        term: Option<Term>,
+        command: Arc<[u8]>,
+        asking: &mut Asking,
+    ) -> Handle {
         if command.len() > LARGEST_COMMAND {
             return self.refuse_too_large(asking);
         }
         let idle = self.is_idle();
-        let handle = self.enqueue(Some((asking.rules.payload_of)(command)));
+        let handle = self.enqueue(Some((asking.rules.payload_of)(command, term)));
         self.go_on(idle, asking);
         handle
     }
@@ -370,7 +391,8 @@ impl Session {
         let idle = self.is_idle();
         let handle = self.number_apart();
         let acknowledged = (asking.rules.resumed_acknowledges)(id.sequence, self.window);
-        self.send_new(id, handle, acknowledged, (asking.rules.payload_of)(command), asking);
+        let payload = (asking.rules.payload_of)(command, None);
+        self.send_new(id, handle, acknowledged, payload, asking);
         self.go_on(idle, asking);
         handle
     }
@@ -569,7 +591,7 @@ impl Session {
         }
         // The log never sees this sequence number. After two windows of such gaps, leaders would refuse all later
         // requests under this lease as too far ahead.
-        if matches!(reason, Refusal::StoreFull(_) | Refusal::TooLarge) {
+        if matches!(reason, Refusal::StoreFull(_) | Refusal::TooLarge | Refusal::Malformed) {
             self.has_skipped = true;
             self.leave(id.client);
         }

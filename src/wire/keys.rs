@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::certificates::Certificates;
 use super::gossip::GossipMessage;
 use super::{Kind, Opened, requests};
+use crate::advice::{either, list_of_keys};
 use crate::membership::identity::ClusterId;
 use crate::membership::party::Party;
 
@@ -49,7 +50,12 @@ impl Access {
             Kind::Protocol if self == Access::Writer => true,
             Kind::Protocol => requests::commands(frame.body())
                 .is_some_and(|all| all.iter().all(|it| it.id.is_read())),
-            Kind::Report | Kind::Handshake | Kind::Notice | Kind::Log | Kind::Receipts => false,
+            Kind::Report
+            | Kind::Handshake
+            | Kind::Notice
+            | Kind::Log
+            | Kind::Receipts
+            | Kind::Introduction => false,
         }
     }
 }
@@ -163,13 +169,15 @@ impl Keys {
             ),
             (Some(key), _) => format!(
                 "{member} does not accept {key}: it was removed or replaced there, has expired, or is of another \
-                 cluster. Compare `synod auth list` on both machines"
+                 cluster. Compare {} on both machines",
+                list_of_keys()
             ),
             (None, Some(name)) => format!(
-                "{member} asks for a key, and the key {name} has expired: see `synod auth rotate`"
+                "{member} asks for a key, and the key {name} has expired: {}",
+                either("see `synod auth rotate`", "give it a successor in the key file")
             ),
             (None, None) if self.own.is_some() && !self.is_open => format!(
-                "{member} does not accept the key in the configuration: it is of another cluster, or has a key file"
+                "{member} does not accept the key in the configuration: it has another key, or a key file"
             ),
             (None, None) => format!(
                 "{member} is of another cluster, or asks for a key, and there is none here: copy cluster.keys, or name a key file"

@@ -31,6 +31,7 @@
 pub mod certificates;
 pub mod datagram;
 pub mod gossip;
+pub mod introduction;
 pub mod keys;
 pub mod log;
 pub mod me;
@@ -98,10 +99,11 @@ pub enum Kind {
     Log,
     Gossip,
     Receipts,
+    Introduction,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 9] = [
+    pub const ALL: [Kind; 10] = [
         Kind::Protocol,
         Kind::StatusRequest,
         Kind::Report,
@@ -111,6 +113,7 @@ impl Kind {
         Kind::Log,
         Kind::Gossip,
         Kind::Receipts,
+        Kind::Introduction,
     ];
 
     /// The kind that a frame claims to have. Nothing is checked.
@@ -129,6 +132,7 @@ impl Kind {
             Kind::Log => *b"sl",
             Kind::Gossip => *b"sg",
             Kind::Receipts => *b"sc",
+            Kind::Introduction => *b"sw",
         }
     }
 }
@@ -475,7 +479,7 @@ mod tests {
 
     use proptest::prelude::*;
     use synod_paxos::limits::{LARGEST_COMMAND, MAX_COMMAND, MAX_REPLY, PAGE};
-    use synod_paxos::pieces::Payload;
+    use synod_paxos::payload::Payload;
     use synod_paxos::{
         AcceptorId, Answer, Ballot, ClientId, Command, Decree, Done, Instance, LeaderId, RequestId,
         Vote,
@@ -619,7 +623,10 @@ mod tests {
         let vote = Vote { instance: Instance(u64::MAX), ballot, decree: Decree::Noop };
         let count = PAGE.div_ceil(Decree::Noop.size());
         let (from, next) = (Instance(u64::MAX), None);
-        let payload = Payload::encode(vec![0xff; LARGEST_COMMAND].into());
+        let payload = Payload::encode(
+            vec![0xff; LARGEST_COMMAND].into(),
+            Some(synod_paxos::Term::new(0, Default::default())),
+        );
         let largest =
             Decree::Command(Command { id: RequestId::default(), acknowledged: 0, payload });
         let mut votes = vec![vote.clone(); count];

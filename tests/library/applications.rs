@@ -40,7 +40,7 @@ fn last_size(member: &Member) -> usize {
 #[test]
 fn each_member_shows_what_is_done_and_without_a_quorum_only_what_it_has() {
     let mut cluster = Cluster::start("looks", Sizes::default());
-    assert!(run(cluster.members.iter_mut().map(Member::ready)).iter().all(Result::is_ok));
+    assert!(run(cluster.members.iter().map(Member::ready)).iter().all(Result::is_ok));
     let mut client = Client::new(&cluster.config).unwrap();
     for size in 1..20 {
         let instance = done(&mut client, &vec![0; size]).instance;
@@ -86,7 +86,7 @@ fn a_command_arrives_whole_up_to_the_limit_of_its_machine() {
 fn a_learner_becomes_primary_only_once_it_is_promoted() {
     let cluster = Cluster::start("learner", Sizes::default());
     let (n4, own) = new_learner(&cluster);
-    let mut learner = Member::start(&own, &cluster.folder, "n4", &cluster.machine).unwrap();
+    let learner = Member::start(&own, &cluster.folder, "n4", &cluster.machine).unwrap();
     let apply = |change: Change| change.apply(&cluster.config, WITHIN, |_| {});
 
     let list = apply(Change::add_learner(&n4)).unwrap();

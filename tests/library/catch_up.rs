@@ -99,7 +99,7 @@ fn a_follower_asks_for_no_relay_while_the_primary_is_only_late() {
     let is_relayed = |read: &Command| read.view().is_relayed_read();
     for late_answers in [1, 2] {
         let (mut peers, desk) = laggard();
-        let _order = desk.order(Wanted::Current);
+        let _order = desk.order(Wanted::Current, None);
         let id = reads(&mut peers, Duration::ZERO)[0].id;
         for _ in 0..late_answers {
             assert!(reads(&mut peers, 2 * TIMEOUT).iter().any(is_relayed));

@@ -799,7 +799,7 @@ fn a_member_that_has_lost_something_says_nothing_more() {
             let error = HostError::from(acceptor.peers.try_turn(vec![first, second]).unwrap_err())
                 .to_string();
             assert!(error.contains(words), "{error}");
-            assert!(error.contains("synod member replace"), "{error}");
+            assert!(error.contains("`Member::ask_to_join`"), "{error}");
             assert!(acceptor.said().is_empty() && acceptor.journal.0.storage().is_none());
         }
     }

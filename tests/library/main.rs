@@ -16,6 +16,7 @@ mod cuts;
 mod delivery;
 mod driver;
 mod elections;
+mod embedding;
 mod fixtures;
 mod flaky_disks;
 mod fuzz;

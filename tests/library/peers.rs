@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use stateright::actor::Id;
 use synod_paxos::{
-    AcceptorId, AnyStateMachine, LeaderId, Limits, Message, Node, Saving, Timing, leader,
+    AcceptorId, AnyStateMachine, Instance, LeaderId, Limits, Message, Node, Saving, Timing, leader,
 };
 
 use crate::config::ClusterConfig;
@@ -28,7 +28,7 @@ use crate::net::quic::Class;
 use crate::net::udp::Transport;
 use crate::storage::journal::{Journal, MemoryJournal};
 use crate::wire::datagram::Datagram;
-use crate::wire::log::LogMessage;
+use crate::wire::log::{LogMessage, Reference};
 use crate::wire::me::Me;
 use crate::wire::{BUNDLE, Frame, Framed, Header, Kind, open};
 
@@ -187,7 +187,8 @@ pub(super) fn messages_of<M: Framed>(frame: &[u8]) -> Vec<M> {
 }
 
 impl Peers {
-    /// Starts the leader of a cluster with one member, and plays its acceptor until it is primary.
+    /// Starts the leader of a cluster with one member, and plays its acceptor until it is primary, and its takeover is
+    /// chosen at instance 0.
     pub(super) fn of_primary(limits: Limits, machine: AnyStateMachine, timing: Timing) -> Self {
         let mut config: ClusterConfig =
             ClusterConfig::sample("one", 1, 7101).unwrap().parse().unwrap();
@@ -208,6 +209,15 @@ impl Peers {
             }
         }
         assert!(peers.leader().is_current());
+        let reference = Reference {
+            epoch: 0,
+            ballot: peers.leader().stance().ballot().unwrap(),
+            instances: Instance(0)..Instance(1),
+        };
+        peers.wait(Duration::ZERO);
+        peers.frames();
+        peers.hear(ACCEPTOR, LogMessage::Accepted(reference));
+        assert!(peers.leader().executor().term().is_some());
         peers
     }
 }

@@ -29,11 +29,14 @@ fn request(primary: &mut Peers, clients: Range<u128>) {
     }
 }
 
+/// The instance after the takeover. The tests count from it.
+const FIRST: Instance = Instance(1);
+
 /// Returns the number of instances that are chosen after these votes.
 fn vote(primary: &mut Peers, from: Party, ballot: Ballot, instances: Range<u64>) -> u64 {
-    let instances = Instance(instances.start)..Instance(instances.end);
+    let instances = FIRST.plus(instances.start)..FIRST.plus(instances.end);
     primary.hear(from, LogMessage::Accepted(Reference { epoch: 0, ballot, instances }));
-    primary.leader().learner().first_unchosen().0
+    primary.leader().learner().first_unchosen().0 - FIRST.0
 }
 
 /// Returns the lengths of the blocks that were proposed since the last call.
@@ -88,7 +91,7 @@ fn only_a_busy_primary_adds_ticks_and_users_see_them_as_no_ops() {
         vote(&mut primary, ACCEPTOR, BALLOT, 0..u64::MAX);
         primary.wait(Duration::from_secs(1));
     }
-    assert_eq!(proposed(&primary), [1, 1, 1, 1, 2, 1, 1, 1, 2]);
+    assert_eq!(proposed(&primary), [1, 1, 1, 2, 1, 1, 1, 2, 1]);
     primary.hear(Party::Client, StatusRequest::Log(Instance(5)));
     let Some(Report::Log(page)) = primary.said().into_iter().next() else { panic!("no page") };
     assert_eq!(page.entries[0], (Decree::Noop, false));
@@ -123,6 +126,58 @@ fn the_commands_of_elected_and_due_get_a_fresh_time_without_any_client() {
     assert_eq!(machine.downcast_ref::<Alarm>().unwrap().applied, expected);
 }
 
+/// Answers each command and each read with its time.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+struct Watch;
+
+impl crate::TypedMachine for Watch {
+    const NAME: &str = "watch";
+    type Command = ();
+    type Reply = Duration;
+
+    fn apply(&mut self, context: Context, (): ()) -> Duration {
+        context.time
+    }
+
+    fn query(&self, context: Context, (): &()) -> Option<Duration> {
+        Some(context.time)
+    }
+}
+
+#[test]
+fn a_read_gets_no_later_time_than_a_command_that_is_applied_after_it() {
+    let mut primary = primary_with(Limits { window: 2, ..Limits::default() }, crate::Typed(Watch));
+    let payload = crate::encode(&()).unwrap();
+    for client in 0..5 {
+        primary.hear(Party::Client, first_request(client, &payload));
+    }
+    primary.wait(Duration::from_millis(50));
+    let read = Command { id: RequestId::of_read(9, 0), acknowledged: 0, payload: payload.into() };
+    primary.hear(Party::Client, Message::Request(read));
+    primary.wait(Duration::from_millis(1));
+    primary.hear(ACCEPTOR, Message::Confirmed { ballot: BALLOT, poll: 1 });
+    for _ in 0..5 {
+        vote(&mut primary, ACCEPTOR, BALLOT, 0..u64::MAX);
+    }
+    let timed = |message| match message {
+        Message::Reply { id, done: Done { answer: Answer::Reply(time), .. } } => {
+            Some((id.is_read(), crate::decode::<Duration>(&time).unwrap()))
+        }
+        _ => None,
+    };
+    let answers: Vec<_> = primary.messages().into_iter().filter_map(timed).collect();
+    assert!(answers.len() == 6 && !answers[5].0, "the read passes a command: {answers:?}");
+    assert!(answers.is_sorted_by_key(|(_, time)| *time), "{answers:?}");
+}
+
+#[test]
+fn a_client_cannot_send_pieces() {
+    let mut primary = primary_with(Limits::default(), ());
+    let piece = pieces::Piece::of(&[7; 40_000], (0, 0), limits::MAX_COMMAND, 0);
+    primary.hear(Party::Client, first_request(0, &piece));
+    assert_eq!(primary.counters.rejected.get(), 1);
+}
+
 #[test]
 fn the_repetitions_that_pile_up_during_a_stall_get_few_replies() {
     let mut primary = primary_with(Limits::default(), ());
@@ -145,7 +200,7 @@ fn the_window_has_a_limit_in_bytes() {
     primary.wait(Duration::from_millis(1));
     let open = |primary: &Peers| {
         let batches = primary.leader().proposed(BALLOT, spans::ALL);
-        batches[0].first.0..batches[batches.len() - 1].end().0
+        batches[0].first.0 - FIRST.0..batches[batches.len() - 1].end().0 - FIRST.0
     };
     let window = (limits::WINDOW_BYTES / limits::MAX_COMMAND) as u64;
     assert_eq!(open(&primary), 0..window);

@@ -203,7 +203,7 @@ impl Script {
     pub(super) fn order_view(&mut self, member: usize, wanted: Wanted) -> Arc<Order> {
         let leader = &self.members[member].roles[0];
         let (desk, _) = leader.running.as_ref().unwrap().desk.as_ref().unwrap();
-        let order = desk.order(wanted);
+        let order = desk.order(wanted, None);
         let place = leader.place;
         self.wake(place);
         order

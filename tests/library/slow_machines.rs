@@ -148,7 +148,8 @@ fn a_candidate_takes_as_few_commands_as_a_primary() {
         let command = Command { id, acknowledged: 0, payload: put.clone().into() };
         cluster.send(member, &Message::Request(command));
     }
-    cluster.until(|cluster| cluster.leader(member).unanswered(false).0 > 0);
+    // The first one is its own takeover.
+    cluster.until(|cluster| cluster.leader(member).unanswered(false).0 > 1);
     cluster.pass(20 * MILLI);
     let leader = cluster.leader(member);
     assert_matches!(leader.stance(), Stance::Candidate(_));

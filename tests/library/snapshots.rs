@@ -510,7 +510,7 @@ fn a_failed_restore_is_forgotten_once_the_leader_has_caught_up_without_it() {
     assert_eq!((pair.taker.trouble(), pair.taker.deadline()), (None, None));
 }
 
-/// With the state itself, that is the four times of docs/embedding.md.
+/// With the state itself, that is the four times that `DiskMachine` documents.
 #[test]
 fn the_snapshots_of_a_machine_on_disk_take_three_times_its_state() {
     const COMMAND: usize = 20_000;

@@ -164,8 +164,8 @@ fn an_acceptor_gets_the_part_of_a_gap_that_the_primary_has() {
     cluster.pass(SECOND);
     let log = cluster.leader(0).learner();
     assert!(cluster.acceptor(2).first_missing() < log.trimmed());
-    assert_eq!(log.first_unchosen(), log.trimmed().next());
-    assert_eq!(cluster.acceptor(2).votes_from(log.trimmed()).count(), 1);
+    assert_eq!(log.first_unchosen(), log.trimmed().plus(2), "the put, and the takeover");
+    assert_eq!(cluster.acceptor(2).votes_from(log.trimmed()).count(), 2);
 }
 
 /// Nobody writes any more, so no later snapshot takes the place of the damaged one.
@@ -471,7 +471,7 @@ fn an_acceptor_does_not_wait_for_decrees_that_a_restarted_primary_lacks() {
     cluster.until(|cluster| cluster.acceptor(2).first_missing() >= second);
 }
 
-/// A follower with a local read catches up by a snapshot that ends with a Close, and no decree follows.
+/// A follower with a local read catches up by a snapshot that ends with a Close, and answers before any decree follows.
 #[test]
 fn a_snapshot_answers_a_local_read() {
     let mut settings = members(4);
@@ -490,7 +490,7 @@ fn a_snapshot_answers_a_local_read() {
     assert!(order.poll(Waker::noop()).is_pending());
 
     cluster.narrow.clear();
-    cluster.until(|cluster| cluster.leader(2).learner().first_unchosen().0 > 0);
+    cluster.until(|cluster| cluster.leader(2).learner().trimmed().0 > 0);
     let log = cluster.leader(2).learner();
     assert_eq!([log.trimmed(), log.first_unchosen()], [cluster.leader(0).epoch().begin; 2]);
     assert!(order.poll(Waker::noop()).is_ready());

@@ -435,7 +435,8 @@ fn a_command_that_waits_for_a_new_cluster_gets_the_newest_version() {
 #[test]
 fn after_a_panic_the_primary_waits_no_longer_than_its_only_follower_applies_its_log() {
     let mut cluster = counting(3, 1 << 20, &[], 0);
-    for _ in 0..100 {
+    // With the takeover, the log has a hundred entries.
+    for _ in 0..99 {
         cluster.ask(b"small");
     }
     cluster.isolate(2);

@@ -5,10 +5,10 @@ use std::process::Command;
 
 /// The maximum number of crates for each feature set, not counting our own.
 const CRATES: [(&[&str], usize); 4] = [
-    (&["--no-default-features"], 90),
-    (&["--no-default-features", "--features", "check"], 100),
-    (&["--no-default-features", "--features", "lab"], 98),
-    (&[], 152),
+    (&["--no-default-features"], 96),
+    (&["--no-default-features", "--features", "check"], 105),
+    (&["--no-default-features", "--features", "lab"], 102),
+    (&[], 154),
 ];
 
 /// Crates that only the checks, the experiments and the command line need.
@@ -69,6 +69,14 @@ fn a_node_is_built_without_checks_experiments_and_the_command_line() {
     for name in NOT_IN_A_NODE {
         assert!(!named(&node, name), "a node is built with {name}");
         assert!(named(&all, name), "{name} is a dependency");
+    }
+}
+
+#[test]
+fn the_simulator_needs_neither_the_command_line_nor_the_prover() {
+    let crates = crates(&["--no-default-features", "--features", "simulator"]);
+    for name in ["clap ", "plotters ", "batsat ", "tokio "] {
+        assert!(!crates.iter().any(|package| package.starts_with(name)), "{name}");
     }
 }
 

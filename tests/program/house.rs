@@ -95,7 +95,8 @@ fn no_name_is_drawn_by_a_generator_that_can_be_seeded() {
 }
 
 /// The folders of members and clients, around the protocol.
-const OF_MEMBERS: [&str; 10] = [
+const OF_MEMBERS: [&str; 11] = [
+    "src/typed",
     "src/env",
     "src/membership",
     "src/wire",
@@ -198,6 +199,46 @@ fn the_folders_of_a_machine_on_disk_change_only_through_the_environment() {
         ["fs::create", "fs::write", "fs::rename", "fs::remove", "File::", "system::files"];
     for (path, text) in sources(&["src/storage/disk_machine"]) {
         assert_eq!(offences(&text, &forbidden), [""; 0], "{}", path.display());
+    }
+}
+
+/// Returns the lines that name a command or an option of synod, unless they are close behind a call of `either`.
+fn bare_commands(code: &str) -> Vec<&str> {
+    let commands =
+        ["auth", "init", "member", "node", "recover", "status"].map(|it| format!("synod {it}"));
+    let options = ["--force", "--join", "--new", "--quorums", "--without"].map(str::to_owned);
+    let lines: Vec<&str> = code.lines().collect();
+    let is_bare = |(at, line): &(usize, &&str)| {
+        commands.iter().chain(&options).any(|word| line.contains(word))
+            && !lines[at.saturating_sub(2)..=*at].iter().any(|line| line.contains("either("))
+    };
+    lines.iter().enumerate().filter(is_bare).map(|(_, line)| line.trim()).collect()
+}
+
+/// A program that embeds the library has no such commands. Only the comments in the files of `synod` name them anyway.
+#[test]
+fn the_library_advises_no_command_that_the_program_may_lack() {
+    for (path, text) in sources(&[&OF_MEMBERS[..], &["src/advice.rs", "src/paxos"]].concat()) {
+        let code = code(&text);
+        let mut lines = bare_commands(&code);
+        lines.retain(|line| !line.starts_with("# ") && !line.contains("\"# "));
+        assert!(lines.is_empty() || is_test(&path), "{}: {lines:?}", path.display());
+    }
+    assert_eq!(bare_commands("say(\"see `synod status`\")").len(), 1);
+}
+
+/// The guide's code is compiled and tested as a part of its example.
+#[test]
+fn the_guide_quotes_its_example() {
+    let squeeze = |text: &str| code(text).split_whitespace().collect::<String>();
+    let example: String =
+        sources(&["examples/shards"]).iter().map(|(_, text)| squeeze(text)).collect();
+    let guide = fs::read_to_string(root().join("docs/embedding.md")).unwrap();
+    let blocks = guide.split("```rust\n").skip(1).map(|rest| rest.split("```").next().unwrap());
+    let parts: Vec<&str> = blocks.flat_map(|block| block.split("// ...")).collect();
+    assert!(parts.len() > 5);
+    for part in parts {
+        assert!(example.contains(&squeeze(part)), "the example lacks {part}");
     }
 }
 

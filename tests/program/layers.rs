@@ -17,7 +17,7 @@ const LAYERS: &[&[&str]] = &[
     &["status"],
     &["host", "config"],
     &["client"],
-    &["member"],
+    &["member", "typed"],
     &["load", "gateway"],
     &["demo", "model::lab"],
     &["model::simulation"],

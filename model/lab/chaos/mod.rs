@@ -8,6 +8,7 @@
 //! | [`verdict`] | the check of all answers against the log |
 
 pub mod plan;
+pub mod typed;
 pub mod verdict;
 pub mod workload;
 

@@ -18,7 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_machine::kv::KvCommand;
-use synod_paxos::pieces::{Label, Payload, Piece};
+use synod_paxos::payload::Payload;
+use synod_paxos::pieces::{Label, Piece};
 use synod_paxos::{
     Answer, AnyStateMachine, Command, Context, Decree, Done, Instance, Outcome, RequestId,
 };
@@ -158,19 +159,23 @@ impl Judged {
 /// Judges the answers that clients got. The verdict depends on the logs of all leaders, and on the additional checks of
 /// the workload. The exchanges must include all requests whose commands may be in the logs.
 pub fn judge(workload: &impl Workload, exchanges: &[Exchange], histories: &[History]) -> Judged {
-    judge_with_gap(workload, exchanges, histories, Range::default())
+    judge_with_gap(workload, exchanges, histories, Range::default(), &ReadTimes::new())
 }
 
+/// The times that primaries have given to the copies of each read, in milliseconds since 1970.
+pub type ReadTimes = BTreeMap<RequestId, BTreeSet<u64>>;
+
 /// Like [`judge`], for logs that skip the instances of `gap`, except its last one. A cluster that begins with a backup
-/// has such a log.
+/// has such a log. A read without an entry in `times` has the time of the log.
 pub fn judge_with_gap(
     workload: &impl Workload,
     exchanges: &[Exchange],
     histories: &[History],
     gap: Range<Instance>,
+    times: &ReadTimes,
 ) -> Judged {
     let instances = (0..gap.start.0).chain(gap.end.0.saturating_sub(1)..).map(Instance);
-    let applied = |log| Applied::of(workload, instances.clone().zip(log), exchanges);
+    let applied = |log| Applied::of(workload, instances.clone().zip(log), exchanges, times);
     let logs: Vec<Applied> = histories.iter().map(applied).collect();
     let is_blind = histories.is_empty() && !exchanges.is_empty();
     let blind = is_blind.then(|| "there is no log by which to judge the answers".to_owned());
@@ -289,12 +294,14 @@ impl Applied {
         workload: &impl Workload,
         history: impl Iterator<Item = (Instance, &'h (Decree, bool))>,
         exchanges: &[Exchange],
+        times: &ReadTimes,
     ) -> Self {
-        let (mut machine, mut requests) = (workload.machine(), Requests::of(exchanges));
+        let (mut machine, mut requests) = (workload.machine(), Requests::of(exchanges, times));
         let (mut done, mut unasked) = (BTreeMap::new(), Vec::new());
-        done.extend(requests.read(0, &machine));
         let (mut log, mut position) = (PlainLog::default(), 0);
         for (instance, (decree, is_applied)) in history {
+            let end = if *is_applied { Instance(u64::MAX) } else { instance };
+            done.extend(requests.read(position, end, log.millis, &machine));
             let whole = log.next(instance, decree, *is_applied);
             let before = whole.is_some().then(|| machine.clone());
             let answer = whole.as_ref().zip(before).map(|((context, command), before)| {
@@ -304,9 +311,6 @@ impl Applied {
                 })
             });
             position += u64::from(*is_applied);
-            done.extend(
-                is_applied.then(|| requests.read(position, &machine)).into_iter().flatten(),
-            );
             let Some(((_, command), answer)) = whole.zip(answer) else { continue };
             let (command, position) = (&command, position - 1);
             // A primary submits some commands by itself.
@@ -318,6 +322,7 @@ impl Applied {
                 None => unasked.push((instance, Arc::clone(&command.payload))),
             }
         }
+        done.extend(requests.read(position, Instance(u64::MAX), log.millis, &machine));
         Applied { done, unasked }
     }
 }
@@ -342,7 +347,7 @@ impl PlainLog {
         self.millis = self.millis.max(command.view().time().unwrap_or_default());
         let context = is_applied.then(|| Context::new(at, Duration::from_millis(self.millis)))?;
         let payload = match Payload::decode(&command.payload) {
-            Payload::Command(payload) => payload.into(),
+            Payload::Command(payload) | Payload::Conditional(_, payload) => payload.into(),
             Payload::Piece(piece) => self.join(piece)?.into(),
         };
         Some((context, Command { payload, ..command.clone() }))
@@ -362,9 +367,6 @@ impl PlainLog {
     }
 }
 
-/// A read's place in the list of exchanges, its command, and the instance in its answer.
-type Read<'e> = (usize, &'e [u8], Instance);
-
 /// The requests to which no command of a log belongs yet. Each request has its place in the list of exchanges.
 struct Requests<'e> {
     exchanges: &'e [Exchange],
@@ -372,12 +374,13 @@ struct Requests<'e> {
     by_id: BTreeMap<RequestId, Option<usize>>,
     /// The requests without a known id, for each command.
     nameless: BTreeMap<&'e [u8], VecDeque<usize>>,
-    /// The answered reads, by their position.
-    reads: BTreeMap<u64, Vec<Read<'e>>>,
+    /// The answered reads, by the position and the instance in their answers.
+    reads: BTreeMap<(u64, Instance), Vec<usize>>,
+    times: &'e ReadTimes,
 }
 
 impl<'e> Requests<'e> {
-    fn of(exchanges: &'e [Exchange]) -> Self {
+    fn of(exchanges: &'e [Exchange], times: &'e ReadTimes) -> Self {
         let (mut by_id, mut nameless) = (BTreeMap::new(), BTreeMap::<_, VecDeque<_>>::new());
         let mut sorted: Vec<(usize, &Exchange)> = exchanges.iter().enumerate().collect();
         // A command belongs to a rejected request only if no other request explains it. If several requests without an
@@ -390,34 +393,43 @@ impl<'e> Requests<'e> {
             match id {
                 Some(id) if id.is_read() => {
                     if let Told::Done(done) = told {
-                        reads.entry(done.position).or_default().push((
-                            number,
-                            &**command,
-                            done.instance,
-                        ));
+                        reads.entry((done.position, done.instance)).or_default().push(number);
                     }
                 }
                 Some(id) => drop(by_id.entry(*id).or_insert(Some(number))),
                 None => nameless.entry(&**command).or_default().push_back(number),
             }
         }
-        Requests { exchanges, by_id, nameless, reads }
+        Requests { exchanges, by_id, nameless, reads, times }
     }
 
-    /// What the reads at this position would get if they were applied to this state.
+    /// Removes the reads at this position whose instance is at most `end`, and returns what they would get if they were
+    /// applied to this state. `millis` is the time of the log.
     fn read(
-        &self,
+        &mut self,
         position: u64,
+        end: Instance,
+        millis: u64,
         machine: &AnyStateMachine,
-    ) -> impl Iterator<Item = (usize, Done)> {
-        self.reads.get(&position).into_iter().flatten().map(move |&(number, command, instance)| {
-            // A clone of a state machine on disk would share the effects.
-            let queried =
-                machine.has_applied().and_then(|_| machine.query(command, &mut Vec::new()));
-            let answer = queried
-                .unwrap_or_else(|| machine.clone().apply(command).unwrap_or(Answer::Panicked));
-            (number, Done { instance, position, answer })
-        })
+    ) -> Vec<(usize, Done)> {
+        let mut answers = Vec::new();
+        let due = self.reads.extract_if((position, Instance(0))..=(position, end), |_, _| true);
+        for ((_, instance), numbers) in due {
+            for number in numbers {
+                let Some(Exchange { id, command, told, .. }) = self.exchanges.get(number) else {
+                    continue;
+                };
+                let at = |time: u64| {
+                    let context = Context::new(instance, Duration::from_millis(time.max(millis)));
+                    Done { instance, position, answer: answer_to_read(machine, context, command) }
+                };
+                let times = id.and_then(|id| self.times.get(&id)).into_iter().flatten();
+                let mut possible: Vec<Done> = times.copied().map(at).collect();
+                possible.sort_by_key(|done| !matches!(told, Told::Done(told) if told == done));
+                answers.push((number, possible.into_iter().next().unwrap_or_else(|| at(0))));
+            }
+        }
+        answers
     }
 
     /// Finds the request to which an applied command belongs, and removes the request.
@@ -427,6 +439,14 @@ impl<'e> Requests<'e> {
         let exchange = self.exchanges.get(number)?;
         (*exchange.command == **payload).then_some(number)
     }
+}
+
+/// Applies a read to a copy of the machine. A machine on disk is only asked, because its copies would share the effects.
+fn answer_to_read(machine: &AnyStateMachine, context: Context, command: &[u8]) -> Answer {
+    let queried =
+        machine.has_applied().and_then(|_| machine.query(context, command, &mut Vec::new()));
+    queried
+        .unwrap_or_else(|| machine.clone().apply_in(context, command).unwrap_or(Answer::Panicked))
 }
 
 #[cfg(test)]

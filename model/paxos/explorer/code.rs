@@ -142,6 +142,8 @@ fn refusal(reason: &Refusal) -> (&'static str, u8) {
         Refusal::Forgotten => ("what became of the request is not remembered any more", 4),
         Refusal::HistoryFull => ("the history is full", 5),
         Refusal::StoreFull(_) => ("the store is full", 6),
+        Refusal::Malformed => ("malformed", 7),
+        Refusal::Deposed => ("deposed", 8),
     }
 }
 

@@ -10,7 +10,7 @@ use super::members::{
 use super::reads::{FRESH, SEES};
 use super::{
     ALONE, CLIENT, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN,
-    SYSTEM, campaigner, follower, founder,
+    RETRYING, SYSTEM, campaigner, follower, founder,
 };
 use crate::application::{EVEN, Kept, LARGE, LIKE_A_PIECE};
 use crate::system::{Bounds, ClientBounds, Close, Crashes, LeaderBounds, LeftOut, System};
@@ -18,6 +18,7 @@ use crate::system::{Bounds, ClientBounds, Close, Crashes, LeaderBounds, LeftOut,
 pub(super) const WHOLE: &str = "half a command is never applied";
 pub(super) const REACHED: &str = "what is done has reached the machine";
 pub(super) const NO_CAMPAIGN: &str = "a learner never campaigns";
+const IN_TERM: &str = "a deposed primary's work has no effect";
 const CAN_BEGIN: &str = "the next epoch can begin";
 
 /// Reads once, at any time, from the state of the second leader.
@@ -27,6 +28,15 @@ pub(super) const LOCAL_READER: ClientBounds =
 /// Lets a leader hand over to the second leader by name, instead of to all.
 pub(super) const fn to_second(leader: LeaderBounds) -> LeaderBounds {
     LeaderBounds { successors: &[LeaderId(1)], ..leader }
+}
+
+const fn taking_over(leader: LeaderBounds) -> LeaderBounds {
+    LeaderBounds { takes_over: true, ..leader }
+}
+
+/// Lets a client do the work of this leader's first term.
+const fn task_of(leader: LeaderId, client: ClientBounds) -> ClientBounds {
+    ClientBounds { first: leader, works_for: Some(leader), ..client }
 }
 
 /// The only founder adds two leaders, of which the last one only follows.
@@ -44,7 +54,39 @@ const NO_COMMANDS: &[LeftOut] = no_clients_and![
 const ONE_LEADER: &[LeftOut] =
     &[NONE_REJECTED, NONE_UNKNOWN, ALONE, NONE_FINAL, NONE_TRUE, NONE_OVER];
 
-pub(super) static APPLICATIONS: [System; 17] = [
+pub(super) static APPLICATIONS: [System; 19] = [
+    System {
+        name: "member-terms",
+        about: "two primaries take over, and the task of each sends a command of its term; the first one's may reach the second",
+        bounds: Bounds {
+            leaders: &[taking_over(founder(&[1], 0)), taking_over(founder(&[1], 0))],
+            instances: 4,
+            clients: &[task_of(LeaderId(0), RETRYING), task_of(LeaderId(1), CLIENT)],
+            ..ONE
+        },
+        also: &[IN_TERM, "two primaries work in turn", "a request is rejected"],
+        left_out: &[NONE_UNKNOWN],
+        states: 200_105_590,
+        ..SYSTEM
+    },
+    System {
+        name: "member-late-takeover",
+        about: "the takeover of a deposed primary is chosen after that of its successor, and then a command of its term",
+        bounds: Bounds {
+            leaders: &[
+                taking_over(with(&[Election], founder(&[1], 0))),
+                taking_over(founder(&[1], 0)),
+            ],
+            instances: 3,
+            rounds: 2,
+            clients: &[task_of(LeaderId(0), CLIENT)],
+            ..ONE
+        },
+        also: &[IN_TERM, "a request is rejected"],
+        left_out: &[NONE_UNKNOWN],
+        states: 852_078_086,
+        ..SYSTEM
+    },
     System {
         name: "member-local-read",
         about: "a client reads from the state of a follower",

@@ -55,6 +55,7 @@ const RESTLESS: LeaderBounds = LeaderBounds {
     joins: true,
     pieces_of: None,
     successors: &[],
+    takes_over: false,
 };
 
 /// The properties to check in addition to all properties of kind `Always`.

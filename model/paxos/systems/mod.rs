@@ -110,6 +110,7 @@ pub const fn follower(asks: &'static [u8], timers: &'static [Timer]) -> LeaderBo
         joins: true,
         pieces_of: None,
         successors: &[],
+        takes_over: false,
     }
 }
 
@@ -219,6 +220,7 @@ pub(super) const CLIENT: ClientBounds = ClientBounds {
     payloads: &[],
     reads: 0,
     reads_locally: false,
+    works_for: None,
     at_once: 1,
     timers: &[],
     is_original: true,

@@ -17,7 +17,13 @@ pub fn check(
 ) -> Result<(), Failure> {
     exchanges.extend(cluster.past.requests());
     let histories: Vec<History> = cluster.leaders().map(|leader| history(leader, ledger)).collect();
-    let judged = judge_with_gap(workload, &exchanges, &histories, cluster.past.skipped());
+    let judged = judge_with_gap(
+        workload,
+        &exchanges,
+        &histories,
+        cluster.past.skipped(),
+        &ledger.read_times,
+    );
     if !judged.verdict.holds() {
         let problems: Vec<String> = judged.problems().collect();
         let what = format!("what clients were told is not true: {}", problems.join("; "));

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use synod_paxos::payload::Payload;
 use synod_paxos::{
-    Answer, AnyStateMachine, ClientId, Command, Decree, Instance, Limits, PAXOS, leader,
+    Answer, AnyStateMachine, ClientId, Command, Context, Decree, Instance, Limits, PAXOS, leader,
 };
 
 use super::store::PlainStore;
-use crate::model::lab::chaos::verdict::{History, PlainLog};
+use crate::model::lab::chaos::verdict::{History, PlainLog, ReadTimes};
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::past::Past;
 use crate::model::simulation::cluster::watched::Learned;
@@ -32,6 +33,7 @@ pub struct Ledger {
     queries: Option<Arc<[Vec<u8>]>>,
     /// The last applied command of each client, until its lease has ended.
     last: BTreeMap<ClientId, Command>,
+    pub(super) read_times: ReadTimes,
 }
 
 #[derive(Debug)]
@@ -86,8 +88,18 @@ impl Ledger {
         match self.queries.as_deref().unwrap_or_default() {
             [] => Description::Snapshot(machine.active(), blake3::hash(&machine.snapshot())),
             queries => Description::Answers(
-                queries.iter().map(|it| machine.query(it, &mut Vec::new())).collect(),
+                queries
+                    .iter()
+                    .map(|it| machine.query(Context::default(), it, &mut Vec::new()))
+                    .collect(),
             ),
+        }
+    }
+
+    /// Notes the times that a host has given to the reads among these requests.
+    pub(super) fn note_reads(&mut self, requests: &[Command]) {
+        for read in requests.iter().filter(|it| it.id.is_read() && it.view().read_time() > 0) {
+            self.read_times.entry(read.id).or_default().insert(read.view().read_time());
         }
     }
 
@@ -184,6 +196,7 @@ impl Ledger {
         mut machine: AnyStateMachine,
         slack: Duration,
     ) -> Result<(), Failure> {
+        self.check_terms()?;
         self.claims.sort_by_key(|claim| claim.until);
         let mut claims = self.claims.iter().peekable();
         let mut store = PlainStore::new(slack);
@@ -221,6 +234,24 @@ impl Ledger {
         if matches!(self.describe(&machine), Description::Answers(answers) if answers.contains(&None))
         {
             fail!("the state machine does not answer a query by which states are to be compared");
+        }
+        Ok(())
+    }
+
+    /// Checks that each conditional command that is applied has the term of the highest takeover before it.
+    fn check_terms(&self) -> Result<(), Failure> {
+        let mut highest = None;
+        for (instance, entry) in &self.entries {
+            let Some(command) = entry.decree.view() else { continue };
+            highest = highest.max(command.takes_over());
+            if let Payload::Conditional(term, _) = Payload::decode(command.payload)
+                && entry.is_applied
+                && Some(term) != highest
+            {
+                fail!(
+                    "a command of the term {term} is applied at {instance}, when that term is over"
+                );
+            }
         }
         Ok(())
     }

@@ -138,6 +138,7 @@ impl Checkers {
         let order = self.order.check(cluster, turn, &self.steps);
         for step in turn.steps.drain(..) {
             trace(&step);
+            self.ledger.note_reads(&step.submitted);
             self.ledger.learn(&step.learned, cluster.now())?;
             self.steps.check(step)?;
         }

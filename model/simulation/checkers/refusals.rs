@@ -1,6 +1,7 @@
 //! Checks that a request ends without an answer only for a reason that is true.
 
-use synod_paxos::{Instance, Outcome, Rejected, RequestId, StoreFull, Unknown};
+use synod_paxos::payload::Payload;
+use synod_paxos::{Context, Instance, Outcome, Rejected, RequestId, StoreFull, Unknown};
 
 use super::ledger::Ledger;
 use super::store::is_below_prefix;
@@ -55,23 +56,29 @@ impl RefusalChecker {
                 is_tenant && !(is_store && is_below_prefix(command))
             }
             (_, Some(StoreFull { limit, is_quota: true, .. }), _) => {
-                let stored = ledger.applied().filter(|applied| is_below_prefix(&applied.payload));
-                let bytes: usize = stored.map(|put| put.payload.len() + MAX_ENTRY_OVERHEAD).sum();
+                let applied =
+                    ledger.applied().filter_map(|it| Payload::decode(&it.payload).command());
+                let stored = applied.filter(|command| is_below_prefix(command));
+                let bytes: usize = stored.map(|put| put.len() + MAX_ENTRY_OVERHEAD).sum();
                 is_tenant && limit == cluster.settings.quota && bytes as u64 >= limit
             }
             (_, Some(StoreFull { limit, .. }), _) => {
                 cluster.settings.store_limit == Some(limit) && self.largest_state >= limit
             }
             // The state machine answers this read only through the log.
-            (Outcome::Unknown(Unknown::Forgotten), _, Some(id)) if id.is_read() => {
-                cluster.new_state_machine().query(command, &mut Vec::new()).is_none()
-            }
+            (Outcome::Unknown(Unknown::Forgotten), _, Some(id)) if id.is_read() => cluster
+                .new_state_machine()
+                .query(Context::default(), command, &mut Vec::new())
+                .is_none(),
             (Outcome::Unknown(Unknown::Forgotten), _, Some(id)) => {
                 let lease_end = id.client.lease_start.plus(cluster.config.limits.lease);
                 lease_end <= self.horizon || ledger.applied().any(|applied| applied.id == id)
             }
             (Outcome::Rejected(Rejected::TooLarge), ..) => {
                 command.len() > cluster.new_state_machine().largest_command()
+            }
+            (Outcome::Rejected(Rejected::Malformed), ..) => {
+                !cluster.new_state_machine().accepts(command)
             }
             _ => false,
         };

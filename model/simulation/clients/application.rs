@@ -3,6 +3,8 @@
 //! Each request must end within its timeout. Some are asked for again, by two tasks at once, and all outcomes must agree.
 //! No command may be sent under a second name, because the leaders would apply both.
 //!
+//! Some commands are conditional on the term of some leader's log, which may be over.
+//!
 //! In half of the runs the program is that of a member, and reaches its leader [in memory](crate::net::local).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +14,8 @@ use std::task::{Context, Poll, Waker};
 
 use crossbeam_channel::bounded;
 use fastrand::Rng;
-use synod_paxos::{Message, Outcome, RequestId};
+use synod_paxos::payload::Payload;
+use synod_paxos::{Message, Outcome, RequestId, Term};
 
 use super::blocking::{Call, Progress};
 use super::commands::Commands;
@@ -62,7 +65,8 @@ struct Task {
     /// The index of the request's exchange.
     exchange: usize,
     deadline: Time,
-    is_repeat: bool,
+    /// False for a conditional request, and for one that is a repeat itself.
+    may_repeat: bool,
 }
 
 impl Application {
@@ -130,7 +134,11 @@ impl Application {
         let now = cluster.now();
         if self.asks_at.is_some_and(|at| at <= now) {
             for _ in 0..self.random.usize(1..=3) {
-                self.ask(now)?;
+                let terms: Vec<Term> =
+                    cluster.leaders().filter_map(|leader| leader.executor().term()).collect();
+                let term =
+                    if one_in(&mut self.random, 4) { self.random.choice(terms) } else { None };
+                self.ask(term, now)?;
             }
             self.asks_at = Some(now + millis(&mut self.random, 20, 2_000));
         }
@@ -158,8 +166,9 @@ impl Application {
         for message in self.socket.endpoint.sent_messages() {
             if let Message::Request(command) = message
                 && !command.id.is_read()
+                && let Some(payload) = Payload::decode(&command.payload).command()
             {
-                let uses = self.uses.entry(command.payload.to_vec()).or_default();
+                let uses = self.uses.entry(payload.to_vec()).or_default();
                 uses.names.insert(command.id);
                 if uses.names.len() > uses.requests {
                     fail!("a shared client sends {command}, for which no task has asked");
@@ -169,12 +178,14 @@ impl Application {
         Ok(())
     }
 
-    fn ask(&mut self, now: Time) -> Result<(), Failure> {
+    fn ask(&mut self, term: Option<Term>, now: Time) -> Result<(), Failure> {
         let command = self.commands.next(&mut self.random);
         self.uses.entry(command.clone()).or_default().requests += 1;
         let timeout = micros(&mut self.random, 500, 3_000_000);
         let pending = if self.commands.is_read(&command) {
             self.client.read(&command, timeout)
+        } else if let Some(term) = term {
+            self.client.submit_in(term, &command, timeout)
         } else {
             self.client.submit(&command, timeout)
         };
@@ -182,7 +193,7 @@ impl Application {
             pending: pending.map_err(Failure::new)?,
             exchange: self.exchanges.len(),
             deadline: now + timeout,
-            is_repeat: false,
+            may_repeat: term.is_none(),
         });
         self.exchanges.push(Exchange {
             client: self.commands.client,
@@ -231,7 +242,7 @@ impl Application {
         }
 
         let Some(id) = exchange.id.filter(|id| !id.is_read()) else { return Ok(false) };
-        if task.is_repeat || exchange.told == Told::Rejected || !one_in(&mut self.random, 3) {
+        if !task.may_repeat || exchange.told == Told::Rejected || !one_in(&mut self.random, 3) {
             return Ok(false);
         }
         for _ in 0..2 {
@@ -239,7 +250,7 @@ impl Application {
             let pending =
                 self.client.ask_again(id, &exchange.command, timeout).map_err(Failure::new)?;
             let deadline = now + timeout;
-            self.tasks.push(Task { pending, exchange: task.exchange, deadline, is_repeat: true });
+            self.tasks.push(Task { pending, exchange: task.exchange, deadline, may_repeat: false });
         }
         Ok(true)
     }

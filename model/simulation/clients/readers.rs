@@ -6,8 +6,9 @@ use std::task::{Poll, Waker};
 
 use fastrand::Rng;
 use synod_paxos::Instance;
+use synod_paxos::machine::AnyView;
 
-use crate::host::machine::readers::{Failure as NoView, Order, Wanted};
+use crate::host::machine::readers::{Failure as NoView, Order, Visitor, Wanted};
 use crate::model::simulation::checkers::ledger::Ledger;
 use crate::model::simulation::checkers::progress::{Wait, Waiter};
 use crate::model::simulation::cluster::Cluster;
@@ -89,7 +90,15 @@ impl Readers {
         };
         let place = role.place;
         let is_current = matches!(wanted, Wanted::Current);
-        let order = desk.order(wanted);
+        // Some readers wait with a function that sees each state, and need no view.
+        let order = if !is_current && self.random.bool() {
+            let visitor = Visitor(Box::new(move |_, context| {
+                (context.instance >= least).then(|| Arc::new(()) as AnyView)
+            }));
+            desk.order(Wanted::Until(Instance(0)), Some(visitor))
+        } else {
+            desk.order(wanted, None)
+        };
         // Some readers give up at once.
         if self.is_concluding || !one_in(&mut self.random, 8) {
             self.open.push(OpenOrder {
@@ -135,6 +144,7 @@ impl Readers {
                 Ok((_, end, ..)) if end < least => {
                     fail!("a reader sees the log below {end}, and must see it below {least}")
                 }
+                Ok((view, ..)) if view.is::<()>() => {}
                 Ok((view, until, ..)) => {
                     let is_new = self.last_ends.insert(turn.place, until) != Some(until);
                     if is_new && let Some(snapshot) = snapshot_of(&view) {
@@ -142,6 +152,7 @@ impl Readers {
                     }
                 }
                 Err(NoView::Machine(words)) => fail!("a reader gets no view: {words}"),
+                Err(NoView::Panicked) => fail!("the function of a reader has panicked"),
                 Err(NoView::Differs | NoView::Ended) => {}
             }
         }

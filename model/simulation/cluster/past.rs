@@ -9,7 +9,8 @@ use std::sync::Arc;
 use synod_machine::kv::KvCommand;
 use synod_paxos::learner::Learner;
 use synod_paxos::limits::MAX_COMMAND;
-use synod_paxos::pieces::{Payload, Piece};
+use synod_paxos::payload::Payload;
+use synod_paxos::pieces::Piece;
 use synod_paxos::{
     AnyStateMachine, Ballot, ClientId, Command, Decree, Instance, LeaderId, Record, RequestId,
     Retention, Snapshot, Vote,
@@ -139,7 +140,7 @@ impl Past {
     pub fn requests(&self) -> impl Iterator<Item = Exchange> {
         self.commands.iter().filter_map(|command| {
             let whole = match Payload::decode(&command.payload) {
-                Payload::Command(whole) => whole.to_vec(),
+                Payload::Command(whole) | Payload::Conditional(_, whole) => whole.to_vec(),
                 Payload::Piece(piece) => piece.is_last().then(large_command)?,
             };
             Some(Exchange {

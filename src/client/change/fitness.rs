@@ -54,7 +54,11 @@ pub(super) fn is_cut_off(census: &Census, member: &str) -> bool {
 pub(super) fn cramped(census: &Census, new: &MemberRole) -> Option<String> {
     let (own, primary) = (findings(census.of(new)?)?, findings(census.primary()?)?);
     let lack = lack(own.room, primary.state.filter(|_| new.is_leader())?, primary.room)?;
-    Some(format!("{} cannot hold the state: {lack}. Say --force if you know better", new.member))
+    Some(format!(
+        "{} cannot hold the state: {lack}. Say {} if you know better",
+        new.member,
+        crate::advice::force()
+    ))
 }
 
 /// A full store is a little larger than the limit of the primary, and like machines differ a little. Limits are

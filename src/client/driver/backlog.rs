@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use synod_paxos::{Handle, Invariants, holds};
+use synod_paxos::{Handle, Invariants, Term, holds};
 
 use super::SessionKey;
 use crate::env::recent::Recent;
@@ -27,6 +27,8 @@ pub(super) struct NewRequest {
     pub(super) session: SessionKey,
     pub(super) payload: Arc<[u8]>,
     pub(super) is_read: bool,
+    /// The term on which a command is conditional.
+    pub(super) term: Option<Term>,
     pub(super) asked_at: Instant,
     pub(super) deadline: Instant,
 }

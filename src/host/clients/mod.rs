@@ -89,8 +89,8 @@ pub struct Clients {
     /// Commands and reads have separate queues and limits, so that neither waits for the other.
     commands: Lane,
     reads: Lane,
-    /// When the current turn began, and the first log position that was not applied then.
-    turn: Option<(Instant, Instance)>,
+    /// When the current turn began, the first log position that was not applied then, and the number of applied commands.
+    turn: Option<(Instant, Instance, u64)>,
     /// How long the last turn has taken.
     last_turn: Duration,
     /// The number of reads that were answered in earlier turns.
@@ -198,15 +198,18 @@ impl Clients {
     pub fn begin_turn(&mut self, view: View<'_>) {
         self.commands.begin_turn(view.now);
         self.reads.begin_turn(view.now);
-        self.turn = Some((view.now, view.end()));
+        self.turn = Some((view.now, view.end(), applied_commands(view)));
     }
 
     /// Measures how fast the state machine has applied commands and answered reads in this turn.
     pub fn end_turn(&mut self, view: View<'_>, out: &Outbox) {
-        let Some((began, applied)) = self.turn.take() else { return };
+        let Some((began, end, commands)) = self.turn.take() else { return };
         let took = view.now.saturating_duration_since(began);
         self.last_turn = took;
-        self.commands.end_turn(view.end().0.saturating_sub(applied.0), took, view.now);
+        // A takeover or a no-op by itself would make a slow state machine look quick.
+        if applied_commands(view) > commands {
+            self.commands.end_turn(view.end().0.saturating_sub(end.0), took, view.now);
+        }
 
         let reads = out.answered_reads - self.answered_reads;
         self.answered_reads = out.answered_reads;
@@ -503,6 +506,10 @@ impl Clients {
 /// The leader would refuse any reads beyond its own limit, so those wait in the queue too.
 fn max_reads(view: View<'_>) -> usize {
     view.limit(MAX_READS).min(view.setup.map_or(MOST_READS, |setup| setup.reads))
+}
+
+fn applied_commands(view: View<'_>) -> u64 {
+    view.leader().map_or(0, |leader| leader.executor().count())
 }
 
 fn has_read_of_client(view: View<'_>) -> bool {

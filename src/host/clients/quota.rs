@@ -7,6 +7,7 @@ use std::borrow::Cow;
 
 use stateright::actor::Id;
 use synod_machine::kv::KvStore;
+use synod_paxos::payload::Payload;
 use synod_paxos::{CommandRef, Message, Refusal, StoreFull, leader};
 
 use crate::host::outbox::Outbox;
@@ -53,7 +54,8 @@ fn violation(quota: &Quota, request: CommandRef<'_>, leader: &leader::State) -> 
     // A client may use only the client ids that are reserved for its quota. Otherwise it could send a command under
     // another client's request id, and so displace that client's command.
     let has_own_number = quota.client_number(id.client.number) == id.client.number;
-    if !has_own_number || !KvStore::writes_only(prefix, request.payload) {
+    let command = Payload::decode(request.payload).command().unwrap_or(request.payload);
+    if !has_own_number || !KvStore::writes_only(prefix, command) {
         return Some(StoreFull::FORBIDDEN);
     }
     let Some(store) = machine.downcast_ref::<KvStore>() else { return Some(StoreFull::FORBIDDEN) };
@@ -61,7 +63,7 @@ fn violation(quota: &Quota, request: CommandRef<'_>, leader: &leader::State) -> 
     // instead of refusing. A resent request must get the same answer as its first copy.
     let is_new = leader.stance().ballot().is_some() && !executor.has(id) && !leader.is_pending(id);
     let bytes = store.footprint_of(prefix);
-    if is_new && bytes >= quota.bytes && machine.may_grow(request.payload) {
+    if is_new && bytes >= quota.bytes && machine.may_grow(command) {
         return Some(StoreFull { bytes, limit: quota.bytes, is_quota: true });
     }
     None

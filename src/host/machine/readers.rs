@@ -2,7 +2,8 @@
 //!
 //! A **reader** is a handle that the application holds. It places an **order** (a request for a read-only view of the
 //! state machine) at the [`Desk`], a queue that the leader's thread empties. Orders that the leader fills together
-//! share one view. No code of a reader runs on the leader's thread, so a slow reader cannot stall the leader.
+//! share one view. An order with a [`Visitor`] gets no view: the visitor reads the state on the leader's thread, so a state
+//! in memory is not cloned.
 //!
 //! For a linearizable view, this service submits a [local read](synod_paxos::leader::local_reads), which works like
 //! Raft's ReadIndex. One local read is in flight at a time, and it serves all orders that were placed before it began.
@@ -10,7 +11,10 @@
 //! The primary announces commits at once only to followers that have lately sent it a read. So while a follower has
 //! readers, it also submits a local read now and then without any order.
 
+use std::any::Any;
 use std::collections::BTreeMap;
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
@@ -18,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use synod_paxos::machine::AnyView;
 use synod_paxos::{
-    AnyStateMachine, Ballot, Command, Instance, Invariants, RequestId, Stance, holds,
+    AnyStateMachine, Ballot, Command, Context, Instance, Invariants, RequestId, Stance, holds,
 };
 
 use crate::env::bell::wake;
@@ -68,6 +72,20 @@ pub enum Failure {
     Differs,
     /// The state machine has failed to create a view, with this error message.
     Machine(String),
+    /// The order's visitor has panicked.
+    Panicked,
+}
+
+/// A function of the application that reads the state: the machine itself, or the view of one on disk. Its result takes the
+/// place of a view. After `None`, it is called again once the log has grown.
+pub struct Visitor(pub Box<Visit>);
+
+type Visit = dyn FnMut(&dyn Any, Context) -> Option<AnyView> + Send;
+
+impl fmt::Debug for Visitor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Visitor")
+    }
 }
 
 /// The application's request for a read-only view of the state machine. The leader's thread stores the result later.
@@ -77,6 +95,7 @@ pub struct Order(Mutex<OrderState>);
 
 #[derive(Debug, Default)]
 struct OrderState {
+    visitor: Option<Visitor>,
     result: Option<Filled>,
     /// Wakes the task that waits for `result`, once `result` is set.
     waker: Option<Waker>,
@@ -94,6 +113,12 @@ impl Order {
         }
         state.waker = Some(waker.clone());
         Poll::Pending
+    }
+
+    /// Drops the application's function and its result on the calling thread, so that they do not live as long as the order.
+    pub fn abandon(&self) {
+        let state = std::mem::take(&mut *lock(&self.0));
+        drop(state);
     }
 
     fn fill(&self, result: Filled) {
@@ -135,8 +160,8 @@ struct Inner {
 impl Desk {
     /// Queues a request for a read-only view of the state machine, and wakes the leader. The caller polls the returned
     /// [`Order`] for the result.
-    pub fn order(&self, wanted: Wanted) -> Arc<Order> {
-        let order = Arc::new(Order::default());
+    pub fn order(&self, wanted: Wanted, visitor: Option<Visitor>) -> Arc<Order> {
+        let order = Arc::new(Order(Mutex::new(OrderState { visitor, ..OrderState::default() })));
         let mut inner = lock(&self.inner);
         if inner.is_closed {
             order.fill(Err(Failure::Ended));
@@ -337,13 +362,59 @@ impl Readers {
             return;
         }
         let machine = leader.executor().machine();
-        let mut shared_result = None;
+        let mut moment = Moment { machine, end, time, shared: None };
+        let mut later = Vec::new();
         for (_, orders) in self.waiting.extract_if(..=end, |_, _| true) {
-            let result = shared_result.get_or_insert_with(|| create_delivery(machine, end, time));
-            for order in &orders {
-                order.fill(result.clone());
+            for order in orders.into_iter().filter(|order| Arc::strong_count(order) > 1) {
+                match moment.serve(&order) {
+                    Some(result) => order.fill(result),
+                    None => later.push(order),
+                }
             }
         }
+        if !later.is_empty() {
+            self.waiting.entry(end.next()).or_default().append(&mut later);
+        }
+    }
+}
+
+/// The state from which the orders that are due together are served.
+struct Moment<'a> {
+    machine: &'a AnyStateMachine,
+    /// The first log position that the machine has not applied.
+    end: Instance,
+    time: Duration,
+    /// The view, once an order has needed it.
+    shared: Option<Filled>,
+}
+
+impl Moment<'_> {
+    /// Returns the result of an order; `None` if its visitor waits for a later state.
+    fn serve(&mut self, order: &Order) -> Option<Filled> {
+        let Some(mut visitor) = lock(&order.0).visitor.take() else { return Some(self.view()) };
+        let mut context = Context::new(self.end, self.time);
+        context.version = self.machine.active();
+        let on_disk = match self.machine.has_applied().map(|_| self.view()).transpose() {
+            Ok(on_disk) => on_disk,
+            Err(failure) => return Some(Err(failure)),
+        };
+        let state = on_disk.as_ref().map_or(self.machine.as_any(), |(view, ..)| &**view);
+        let found = catch_unwind(AssertUnwindSafe(|| visitor.0(state, context)));
+        // The application drops it, because its drop may panic or block.
+        lock(&order.0).visitor = Some(visitor);
+        match found {
+            Ok(found) => Some(Ok((found?, self.end, self.time, None))),
+            Err(_) => Some(Err(Failure::Panicked)),
+        }
+    }
+
+    fn view(&mut self) -> Filled {
+        let Moment { machine, end, time, .. } = *self;
+        let create = || {
+            let view = machine.view().map_err(Failure::Machine)?;
+            Ok((view, end, time, OnDisk::of(machine).and_then(OnDisk::place)))
+        };
+        self.shared.get_or_insert_with(create).clone()
     }
 }
 
@@ -359,14 +430,6 @@ fn is_answered(read_id: RequestId, view: View<'_>, out: &Outbox) -> bool {
 fn applied_end(view: View<'_>) -> Instance {
     let on_disk = view.leader().and_then(|leader| leader.executor().machine().has_applied());
     view.end().max(on_disk.unwrap_or_default())
-}
-
-/// Creates a read-only view of `machine` for the application. `end` is the first log position that `machine` has not
-/// applied.
-fn create_delivery(machine: &AnyStateMachine, end: Instance, time: Duration) -> Filled {
-    let machine_view = machine.view().map_err(Failure::Machine)?;
-    let place = OnDisk::of(machine).and_then(OnDisk::place);
-    Ok((machine_view, end, time, place))
 }
 
 impl Drop for Readers {

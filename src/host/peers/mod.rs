@@ -108,6 +108,9 @@ impl Peers {
     /// Takes the actor's messages about the log out of the outbox, and puts in those that leave now.
     pub fn route(&mut self, view: View<'_>, out: &mut Outbox) {
         let Outbox { messages, shipments, is_urgent, digest_at, .. } = out;
+        // These answer the commands that the host has submitted.
+        let own_id = view.me.id();
+        messages.retain(|(to, _)| *to != own_id);
         let mut common = self.shared.lock();
         if let Some((leader, setup)) = view.leader().zip(view.setup) {
             let proposals = &mut common.proposals;
@@ -124,9 +127,6 @@ impl Peers {
             if let Some(at) = digest_at.take() {
                 sender.stop_at(at);
             }
-            // These answer the commands that the host has submitted.
-            let own_id = view.me.id();
-            messages.retain(|(to, _)| *to != own_id);
             sender.route(messages, std::mem::take(is_urgent), &mut context, shipments);
         }
         self.receiver.route(messages, (view.state, view.setup), &mut common, shipments);

@@ -58,14 +58,14 @@ pub struct Context<'a> {
 /// The cursors of one leader in one epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Sender {
-    term: Term,
+    common: Common,
     acceptors: Vec<Acceptor>,
     followers: Vec<Follower>,
 }
 
 /// What all cursors have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Term {
+struct Common {
     settings: Settings,
     epoch: u32,
     /// The last ballot under which this leader was primary.
@@ -169,7 +169,7 @@ impl Sender {
                 is_pulling: false,
             });
         }
-        let term = Term {
+        let common = Common {
             settings,
             epoch,
             ballot: Ballot::NONE,
@@ -177,15 +177,15 @@ impl Sender {
             proposed: Instance(0),
             digest_at: Instance(0),
         };
-        Sender { term, acceptors, followers }
+        Sender { common, acceptors, followers }
     }
 
     pub fn epoch(&self) -> u32 {
-        self.term.epoch
+        self.common.epoch
     }
 
     pub fn stop_at(&mut self, digest_at: Instance) {
-        self.term.digest_at = digest_at;
+        self.common.digest_at = digest_at;
     }
 
     /// Returns the decrees that a leader needs next.
@@ -207,7 +207,7 @@ impl Sender {
     }
 
     pub fn invariants(&self) -> Invariants {
-        let Settings { live, bulk, .. } = self.term.settings;
+        let Settings { live, bulk, .. } = self.common.settings;
         for acceptor in &self.acceptors {
             acceptor.live.invariants(live)?;
             acceptor.repair.invariants(bulk)?;
@@ -232,23 +232,23 @@ impl Sender {
         thrift: &mut Thrift,
         now: Instant,
     ) {
-        let term = self.term;
+        let common = self.common;
         if let Some(follower) = self.follower_beside(from) {
             follower.waits = 0;
         }
         match message {
             LogMessage::Accepted(votes)
-                if (votes.epoch, votes.ballot) == (term.epoch, term.ballot) =>
+                if (votes.epoch, votes.ballot) == (common.epoch, common.ballot) =>
             {
                 thrift.on_answer(from, Question::Votes(votes.ballot, votes.instances.end), now);
                 if let Some(acceptor) = self.acceptor(from) {
-                    acceptor.voted.insert(votes.instances.clone(), term.settings.ranges);
+                    acceptor.voted.insert(votes.instances.clone(), common.settings.ranges);
                 }
                 if let Some(follower) = self.follower_beside(from) {
-                    follower.voted.insert(votes.instances.clone(), term.settings.ranges);
+                    follower.voted.insert(votes.instances.clone(), common.settings.ranges);
                 }
             }
-            LogMessage::Holdings(holdings) if holdings.epoch == term.epoch => {
+            LogMessage::Holdings(holdings) if holdings.epoch == common.epoch => {
                 if let Some(acceptor) = self.acceptor(from) {
                     acceptor.holdings.clone_from(holdings);
                 } else if let Some(follower) = self.follower(from) {
@@ -257,9 +257,9 @@ impl Sender {
             }
             &LogMessage::Answer(probe, position) => {
                 if let Some(acceptor) = self.acceptor(from) {
-                    acceptor.on_answer(probe, term);
+                    acceptor.on_answer(probe, common);
                 } else if let Some((follower, position)) = self.follower(from).zip(position) {
-                    follower.on_answer(probe, position, term);
+                    follower.on_answer(probe, position, common);
                 }
             }
             _ => {}
@@ -275,18 +275,18 @@ impl Sender {
         (leader, thrift): (&leader::State, &mut Thrift),
         now: Instant,
     ) -> bool {
-        let term = self.term;
+        let common = self.common;
         match message.parts() {
-            (epoch, &Message::CatchUp { from: first, until }) if epoch == term.epoch => {
+            (epoch, &Message::CatchUp { from: first, until }) if epoch == common.epoch => {
                 if let Some(acceptor) = self.acceptor(from) {
-                    acceptor.on_request(first..until, term);
+                    acceptor.on_request(first..until, common);
                     return false;
                 }
                 if let Some(follower) = self.follower(from) {
-                    return follower.on_request(first..until, term, leader);
+                    return follower.on_request(first..until, common, leader);
                 }
             }
-            (epoch, &Message::Confirmed { ballot, poll }) if epoch == term.epoch => {
+            (epoch, &Message::Confirmed { ballot, poll }) if epoch == common.epoch => {
                 thrift.on_answer(from, Question::Poll(ballot, poll), now);
             }
             (_, Message::Request(read))
@@ -316,13 +316,13 @@ impl Sender {
         let mut are_acceptors_due = context.thrift.deadline().is_some_and(|at| at <= context.now);
         messages.retain(|(to, message)| {
             let (epoch, message) = message.parts();
-            let term = &mut self.term;
+            let common = &mut self.common;
             let acceptor = self.acceptors.iter_mut().find(|acceptor| acceptor.id == *to);
-            let is_own = |ballot| term.is_primary && ballot == term.ballot;
+            let is_own = |ballot| common.is_primary && ballot == common.ballot;
             match (message, acceptor) {
-                _ if epoch != term.epoch => return true,
+                _ if epoch != common.epoch => return true,
                 (Message::Accept(batch), Some(acceptor)) if is_own(batch.ballot) => {
-                    acceptor.on_proposal(batch, term, context, out);
+                    acceptor.on_proposal(batch, common, context, out);
                 }
                 (&Message::Confirm { ballot, poll }, Some(acceptor))
                     if is_own(ballot) && poll > acceptor.poll =>
@@ -343,14 +343,14 @@ impl Sender {
             }
             false
         });
-        if self.term.is_primary {
+        if self.common.is_primary {
             self.serve_acceptors(is_urgent || are_acceptors_due, messages, context, out);
         }
         for follower in &mut self.followers {
             let id = follower.id;
             let pages = pages.iter().filter(|(to, _)| *to == id).map(|(_, page)| page);
             let is_urgent = is_urgent || context.thrift.has_readers(id, context.now);
-            follower.serve(pages, is_urgent, self.term, context, out);
+            follower.serve(pages, is_urgent, self.common, context, out);
         }
     }
 
@@ -361,10 +361,10 @@ impl Sender {
         context: &mut Context<'_>,
         out: &mut Shipments,
     ) {
-        let term = self.term;
+        let common = self.common;
         let is_too_far_behind = |acceptor: &Acceptor| {
-            acceptor.lag > term.settings.acceptor_lag
-                && acceptor.live.has_room(term.settings.live)
+            acceptor.lag > common.settings.acceptor_lag
+                && acceptor.live.has_room(common.settings.live)
                 && context.thrift.may_lag(acceptor.id)
         };
         let are_due = is_urgent || self.acceptors.iter().any(is_too_far_behind);
@@ -372,34 +372,34 @@ impl Sender {
             let may_lag = !are_due && context.thrift.may_lag(acceptor.id);
             let mut beside = self.followers.iter().filter(|it| it.acceptor == Some(acceptor.id));
             let has_readers = beside.any(|it| context.thrift.has_readers(it.id, context.now));
-            acceptor.repeat_lost(term, context, out);
+            acceptor.repeat_lost(common, context, out);
             if !may_lag || has_readers {
-                acceptor.send_proposals(term, context, out);
+                acceptor.send_proposals(common, context, out);
             }
             if !may_lag {
-                acceptor.send_poll(term, context, messages);
+                acceptor.send_poll(common, context, messages);
             }
-            if acceptor.lags(term) {
+            if acceptor.lags(common) {
                 context.thrift.on_lag(context.now);
             }
             acceptor.end_repair();
-            acceptor.send_probes(term, out);
+            acceptor.send_probes(common, out);
         }
         if are_due {
             context.thrift.on_level(context.now);
         }
     }
 
-    /// Starts or ends a term as primary.
+    /// Starts or ends a common as primary.
     fn follow_stance(&mut self, context: &mut Context<'_>, out: &mut Shipments) {
         let stance = context.leader.stance();
         let ballot = if matches!(stance, Stance::Primary(_)) { stance.ballot() } else { None };
-        if self.term.is_primary && ballot != Some(self.term.ballot) {
+        if self.common.is_primary && ballot != Some(self.common.ballot) {
             self.resign(context, out);
         }
-        let Some(ballot) = ballot.filter(|_| !self.term.is_primary) else { return };
+        let Some(ballot) = ballot.filter(|_| !self.common.is_primary) else { return };
         let end = context.leader.learner().first_unchosen();
-        self.term = Term { ballot, is_primary: true, proposed: end, ..self.term };
+        self.common = Common { ballot, is_primary: true, proposed: end, ..self.common };
         for acceptor in &mut self.acceptors {
             acceptor.begin_term(end);
         }
@@ -410,10 +410,10 @@ impl Sender {
 
     /// Sends what lags, and lets the followers wait for no more votes.
     fn resign(&mut self, context: &mut Context<'_>, out: &mut Shipments) {
-        self.term.is_primary = false;
+        self.common.is_primary = false;
         for acceptor in &mut self.acceptors {
-            acceptor.send_proposals(self.term, context, out);
-            acceptor.send_probes(self.term, out);
+            acceptor.send_proposals(self.common, context, out);
+            acceptor.send_probes(self.common, out);
             acceptor.missed.clear();
             acceptor.is_pulling = false;
         }
@@ -426,7 +426,7 @@ impl Sender {
     /// Sends the rest of an epoch that is closed, as far as the windows reach. The actor would not send it to a leader that
     /// is no member any more.
     pub fn finish(mut self, context: &mut Context<'_>, out: &mut Shipments) {
-        if !self.term.is_primary {
+        if !self.common.is_primary {
             return;
         }
         self.resign(context, out);
@@ -437,32 +437,37 @@ impl Sender {
             let blocks = learner.blocks(follower.cursor.next()..end);
             for (first, decrees) in blocks {
                 let until = span(first, &decrees).end;
-                follower.send_references(self.term, context, out);
-                follower.send_page(&Page { first, decrees, until }, self.term, context.leader, out);
+                follower.send_references(self.common, context, out);
+                follower.send_page(
+                    &Page { first, decrees, until },
+                    self.common,
+                    context.leader,
+                    out,
+                );
             }
         }
     }
 
     /// Returns true if [`pull`](Self::pull) has something to ask for.
     pub fn can_pull(&self, leader: &leader::State) -> bool {
-        let term = self.term;
-        self.acceptors.iter().any(|acceptor| acceptor.wanted(term).is_some())
-            || self.followers.iter().any(|follower| follower.wanted(term, leader).is_some())
+        let common = self.common;
+        self.acceptors.iter().any(|acceptor| acceptor.wanted(common).is_some())
+            || self.followers.iter().any(|follower| follower.wanted(common, leader).is_some())
     }
 
     /// Asks the actor to send from its log to each peer that has room. Its answers must be [routed](Self::route) next.
     pub fn pull(&mut self, leader: &leader::State, inputs: &mut VecDeque<Input<'static>>) {
-        let term = self.term;
+        let common = self.common;
         for acceptor in &mut self.acceptors {
-            if let Some(Range { start: from, end: until }) = acceptor.wanted(term) {
+            if let Some(Range { start: from, end: until }) = acceptor.wanted(common) {
                 acceptor.is_pulling = true;
                 acceptor.repair.move_to(from);
-                let request = Message::CatchUp { from, until }.in_epoch(term.epoch);
+                let request = Message::CatchUp { from, until }.in_epoch(common.epoch);
                 inputs.push_back(Input::Message(acceptor.id, request));
             }
         }
         for follower in &mut self.followers {
-            if let Some(Range { start: from, end: until }) = follower.wanted(term, leader) {
+            if let Some(Range { start: from, end: until }) = follower.wanted(common, leader) {
                 follower.is_pulling = true;
                 inputs.push_back(Input::Timer(Timer::SendAhead {
                     to: follower.place,
@@ -474,7 +479,7 @@ impl Sender {
     }
 }
 
-impl Term {
+impl Common {
     fn reference(self, instances: Range<Instance>) -> Reference {
         Reference { epoch: self.epoch, ballot: self.ballot, instances }
     }
@@ -505,45 +510,45 @@ impl Acceptor {
     fn on_proposal(
         &mut self,
         batch: &Batch,
-        term: &mut Term,
+        common: &mut Common,
         context: &mut Context<'_>,
         out: &mut Shipments,
     ) {
         if batch.first < context.leader.learner().first_unchosen() {
-            self.send_missed(batch, *term, context, out);
+            self.send_missed(batch, *common, context, out);
         } else if batch.first < self.end {
             self.live.doubt();
         } else {
-            if batch.first >= term.proposed {
-                term.proposed = batch.end();
-                context.proposals.add(term.epoch, batch);
+            if batch.first >= common.proposed {
+                common.proposed = batch.end();
+                context.proposals.add(common.epoch, batch);
             }
             self.end = batch.end();
             self.lag += batch.decrees.size();
         }
     }
 
-    fn lags(&self, term: Term) -> bool {
+    fn lags(&self, common: Common) -> bool {
         self.has_lagging_poll
-            || (self.live.next() < self.end && self.live.has_room(term.settings.live))
+            || (self.live.next() < self.end && self.live.has_room(common.settings.live))
     }
 
-    fn send_proposals(&mut self, term: Term, context: &mut Context<'_>, out: &mut Shipments) {
+    fn send_proposals(&mut self, common: Common, context: &mut Context<'_>, out: &mut Shipments) {
         if self.live.next() >= self.end {
             return;
         }
-        let unsent = context.proposals.get(&term.reference(self.live.next()..self.end));
-        for batch in join(unsent, if self.is_own { 0 } else { term.settings.joined_bytes }) {
-            if !self.live.has_room(term.settings.live) {
+        let unsent = context.proposals.get(&common.reference(self.live.next()..self.end));
+        for batch in join(unsent, if self.is_own { 0 } else { common.settings.joined_bytes }) {
+            if !self.live.has_room(common.settings.live) {
                 return;
             }
-            let question = Question::Votes(term.ballot, batch.end());
+            let question = Question::Votes(common.ballot, batch.end());
             context.thrift.on_asked(self.id, question, context.now);
             self.live.on_sent(batch.end(), batch.decrees.size());
             let message = if self.is_own {
-                LogMessage::Accept(term.ballot, Reference::of(term.epoch, &batch))
+                LogMessage::Accept(common.ballot, Reference::of(common.epoch, &batch))
             } else {
-                LogMessage::Whole(Message::Accept(batch).in_epoch(term.epoch))
+                LogMessage::Whole(Message::Accept(batch).in_epoch(common.epoch))
             };
             out.live.push((self.id, message));
         }
@@ -553,33 +558,33 @@ impl Acceptor {
 
     fn send_poll(
         &mut self,
-        term: Term,
+        common: Common,
         context: &mut Context<'_>,
         messages: &mut Vec<(Id, Message)>,
     ) {
         if std::mem::take(&mut self.has_lagging_poll) {
-            let question = Question::Poll(term.ballot, self.poll);
+            let question = Question::Poll(common.ballot, self.poll);
             context.thrift.on_asked(self.id, question, context.now);
-            let poll = Message::Confirm { ballot: term.ballot, poll: self.poll };
-            messages.push((self.id, poll.in_epoch(term.epoch)));
+            let poll = Message::Confirm { ballot: common.ballot, poll: self.poll };
+            messages.push((self.id, poll.in_epoch(common.epoch)));
         }
     }
 
-    fn send_probes(&mut self, term: Term, out: &mut Shipments) {
-        if let Some(number) = self.live.take_probe(term.settings.live) {
+    fn send_probes(&mut self, common: Common, out: &mut Shipments) {
+        if let Some(number) = self.live.take_probe(common.settings.live) {
             out.live.push((self.id, LogMessage::Probe(Probe { flow: Flow::Proposals, number })));
         }
-        if let Some(number) = self.repair.take_probe(term.settings.bulk) {
+        if let Some(number) = self.repair.take_probe(common.settings.bulk) {
             out.bulk.push((self.id, LogMessage::Probe(Probe { flow: Flow::Repair, number })));
         }
     }
 
-    fn on_answer(&mut self, Probe { flow, number }: Probe, term: Term) {
+    fn on_answer(&mut self, Probe { flow, number }: Probe, common: Common) {
         match flow {
             Flow::Proposals => {
-                self.settled = self.settled.max(self.live.on_answer(number, term.settings.live));
+                self.settled = self.settled.max(self.live.on_answer(number, common.settings.live));
             }
-            Flow::Repair => _ = self.repair.on_answer(number, term.settings.bulk),
+            Flow::Repair => _ = self.repair.on_answer(number, common.settings.bulk),
             Flow::Decrees => {}
         }
     }
@@ -588,29 +593,30 @@ impl Acceptor {
     ///
     /// Those that are chosen meanwhile are repeated only once, and only if they are few. Otherwise the acceptor was away.
     /// It then gets the open ones first, and asks for the others.
-    fn repeat_lost(&mut self, term: Term, context: &Context<'_>, out: &mut Shipments) {
+    fn repeat_lost(&mut self, common: Common, context: &Context<'_>, out: &mut Shipments) {
         let Some(settled) = self.settled.take() else { return };
         let first_open = context.leader.learner().first_unchosen();
         let chosen = self.voted.gaps(self.matched..settled.min(first_open));
-        let chosen = chosen.into_iter().flat_map(|gap| context.proposals.get(&term.reference(gap)));
+        let chosen =
+            chosen.into_iter().flat_map(|gap| context.proposals.get(&common.reference(gap)));
         let mut lost: Vec<Batch> = chosen.collect();
         self.matched = self.matched.max(settled.min(first_open));
         let bytes: usize = lost.iter().map(|batch| batch.decrees.size()).sum();
-        if bytes > term.settings.acceptor_lag {
+        if bytes > common.settings.acceptor_lag {
             lost.clear();
             self.matched = first_open;
             self.live.move_to(self.live.next().max(first_open));
         }
         for gap in self.voted.gaps(first_open..settled) {
-            lost.extend(context.leader.proposed(term.ballot, gap));
+            lost.extend(context.leader.proposed(common.ballot, gap));
         }
-        for batch in join(lost, term.settings.joined_bytes) {
-            if !self.live.has_room(term.settings.live) {
+        for batch in join(lost, common.settings.joined_bytes) {
+            if !self.live.has_room(common.settings.live) {
                 return;
             }
             self.live.on_sent(self.live.next(), batch.decrees.size());
             out.live
-                .push((self.id, LogMessage::Whole(Message::Accept(batch).in_epoch(term.epoch))));
+                .push((self.id, LogMessage::Whole(Message::Accept(batch).in_epoch(common.epoch))));
         }
     }
 }
@@ -618,8 +624,8 @@ impl Acceptor {
 /// Missed proposals.
 impl Acceptor {
     /// Handles a request for proposals. It is repeated at each heartbeat, so it is taken only while no answer is on its way.
-    fn on_request(&mut self, mut asked: Range<Instance>, term: Term) {
-        if !term.is_primary {
+    fn on_request(&mut self, mut asked: Range<Instance>, common: Common) {
+        if !common.is_primary {
             return;
         }
         if self.matched.max(asked.start) < self.end.min(asked.end) {
@@ -642,15 +648,15 @@ impl Acceptor {
     }
 
     /// Returns the instances that the actor should propose again now.
-    fn wanted(&self, term: Term) -> Option<Range<Instance>> {
-        if self.repair.has_room(term.settings.bulk) { self.missed.front().cloned() } else { None }
+    fn wanted(&self, common: Common) -> Option<Range<Instance>> {
+        if self.repair.has_room(common.settings.bulk) { self.missed.front().cloned() } else { None }
     }
 
     /// Sends a proposal of chosen decrees, if the actor was asked for it.
     fn send_missed(
         &mut self,
         batch: &Batch,
-        term: Term,
+        common: Common,
         context: &Context<'_>,
         out: &mut Shipments,
     ) {
@@ -665,10 +671,10 @@ impl Acceptor {
             });
         let held = held.map(|(ballot, _)| Batch { ballot: *ballot, ..batch.clone() });
         let message = match held {
-            Some(held) if term.is_proposal(&held, context) => {
-                LogMessage::Accept(term.ballot, Reference::of(term.epoch, &held))
+            Some(held) if common.is_proposal(&held, context) => {
+                LogMessage::Accept(common.ballot, Reference::of(common.epoch, &held))
             }
-            _ => LogMessage::Whole(Message::Accept(batch.clone()).in_epoch(term.epoch)),
+            _ => LogMessage::Whole(Message::Accept(batch.clone()).in_epoch(common.epoch)),
         };
         out.bulk.push((self.id, message));
     }
@@ -706,21 +712,26 @@ impl Follower {
     }
 
     /// Handles a request for decrees. Returns true if the actor should answer it.
-    fn on_request(&mut self, asked: Range<Instance>, term: Term, leader: &leader::State) -> bool {
-        let end = if term.is_primary { leader.learner().first_unchosen() } else { asked.end };
+    fn on_request(
+        &mut self,
+        asked: Range<Instance>,
+        common: Common,
+        leader: &leader::State,
+    ) -> bool {
+        let end = if common.is_primary { leader.learner().first_unchosen() } else { asked.end };
         self.until = self.until.max(end);
-        if self.cursor.next() < self.until && self.whole_until(term, leader).is_none() {
-            self.waits = self.waits.saturating_add(1).min(term.settings.patience);
+        if self.cursor.next() < self.until && self.whole_until(common, leader).is_none() {
+            self.waits = self.waits.saturating_add(1).min(common.settings.patience);
         }
-        if !self.cursor.on_request(asked.start, term.settings.bulk) {
+        if !self.cursor.on_request(asked.start, common.settings.bulk) {
             return false;
         }
         self.state = FollowerState::Replicate;
-        self.cursor.has_room(term.settings.bulk)
+        self.cursor.has_room(common.settings.bulk)
     }
 
-    fn on_answer(&mut self, probe: Probe, Position { end, has_room }: Position, term: Term) {
-        let Some(is_rewound) = self.cursor.on_position(probe.number, end, term.settings.bulk)
+    fn on_answer(&mut self, probe: Probe, Position { end, has_room }: Position, common: Common) {
+        let Some(is_rewound) = self.cursor.on_position(probe.number, end, common.settings.bulk)
         else {
             return;
         };
@@ -732,55 +743,55 @@ impl Follower {
     }
 
     /// Returns the end of the decrees that may be sent next in one message.
-    fn limit(&self, term: Term) -> Instance {
-        if self.cursor.next() < term.digest_at {
-            self.until.min(term.digest_at)
+    fn limit(&self, common: Common) -> Instance {
+        if self.cursor.next() < common.digest_at {
+            self.until.min(common.digest_at)
         } else {
             self.until
         }
     }
 
     /// Returns the first proposals of its member that end after the cursor, with their ballot.
-    fn next_held(&self, term: Term) -> Option<(Ballot, Range<Instance>)> {
+    fn next_held(&self, common: Common) -> Option<(Ballot, Range<Instance>)> {
         let next = self.cursor.next();
         let shares_votes = self.holdings.expected_from.is_some();
         let voted = self.voted.next(next).filter(|_| shares_votes);
-        let voted = voted.map(|instances| (term.ballot, instances.clone()));
+        let voted = voted.map(|instances| (common.ballot, instances.clone()));
         let reported = self.holdings.held.iter().find(|(_, instances)| next < instances.end);
         voted.into_iter().chain(reported.cloned()).min_by_key(|(_, held)| held.start.max(next))
     }
 
     /// Returns how far the next decrees must be sent in full, unless a reference does. Returns `None` if its acceptor will
     /// get them.
-    fn whole_until(&self, term: Term, leader: &leader::State) -> Option<Instance> {
+    fn whole_until(&self, common: Common, leader: &leader::State) -> Option<Instance> {
         let next = self.cursor.next();
-        let held = self.next_held(term).map_or(ALL.end..ALL.end, |(_, instances)| instances);
+        let held = self.next_held(common).map_or(ALL.end..ALL.end, |(_, instances)| instances);
         if held.contains(&next) {
-            return Some(self.limit(term).min(held.end));
+            return Some(self.limit(common).min(held.end));
         }
         let first_proposable = leader.learner().trimmed().max(leader.epoch().begin);
         let expected = match self.holdings.expected_from {
-            Some(from) if term.has_won_all(leader) && self.waits < term.settings.patience => {
+            Some(from) if common.has_won_all(leader) && self.waits < common.settings.patience => {
                 from.max(first_proposable)
             }
             _ => ALL.end,
         };
-        (next < expected).then(|| self.limit(term).min(expected).min(held.start))
+        (next < expected).then(|| self.limit(common).min(expected).min(held.start))
     }
 
-    fn may_send(&self, term: Term) -> bool {
+    fn may_send(&self, common: Common) -> bool {
         self.state != FollowerState::Probe
             && self.cursor.next() < self.until
-            && self.cursor.has_room(term.settings.bulk)
+            && self.cursor.has_room(common.settings.bulk)
     }
 
     /// Returns the decrees that the actor should send now.
-    fn wanted(&self, term: Term, leader: &leader::State) -> Option<Range<Instance>> {
+    fn wanted(&self, common: Common, leader: &leader::State) -> Option<Range<Instance>> {
         let is_known = self.cursor.next() < leader.learner().backlog_end();
-        if self.state != FollowerState::Replicate || !self.may_send(term) || !is_known {
+        if self.state != FollowerState::Replicate || !self.may_send(common) || !is_known {
             return None;
         }
-        Some(self.cursor.next()..self.whole_until(term, leader)?)
+        Some(self.cursor.next()..self.whole_until(common, leader)?)
     }
 
     /// Sends what is due. `pages` are the actor's messages to this follower.
@@ -788,45 +799,45 @@ impl Follower {
         &mut self,
         pages: impl Iterator<Item = &'a Page> + Clone,
         is_urgent: bool,
-        term: Term,
+        common: Common,
         context: &Context<'_>,
         out: &mut Shipments,
     ) {
-        if term.is_primary {
+        if common.is_primary {
             let announced = pages.clone().filter(|page| page.first >= self.until);
             self.lag += announced.map(|page| page.decrees.size()).sum::<usize>();
-            if is_urgent || self.lag >= term.settings.follower_lag {
+            if is_urgent || self.lag >= common.settings.follower_lag {
                 self.until = context.leader.learner().first_unchosen();
                 self.lag = 0;
             }
         }
         let before = self.cursor.next();
-        self.send_references(term, context, out);
+        self.send_references(common, context, out);
         for page in pages {
-            if self.send_page(page, term, context.leader, out) {
-                self.send_references(term, context, out);
+            if self.send_page(page, common, context.leader, out) {
+                self.send_references(common, context, out);
             }
         }
         if std::mem::take(&mut self.is_pulling) && self.cursor.next() == before {
             self.state = FollowerState::Snapshot;
         }
-        if let Some(number) = self.cursor.take_probe(term.settings.bulk) {
+        if let Some(number) = self.cursor.take_probe(common.settings.bulk) {
             out.bulk.push((self.id, LogMessage::Probe(Probe { flow: Flow::Decrees, number })));
         }
     }
 
     /// Sends references for as long as its member has the next decrees.
-    fn send_references(&mut self, term: Term, context: &Context<'_>, out: &mut Shipments) {
-        while self.may_send(term)
-            && let Some((ballot, held)) = self.next_held(term)
+    fn send_references(&mut self, common: Common, context: &Context<'_>, out: &mut Shipments) {
+        while self.may_send(common)
+            && let Some((ballot, held)) = self.next_held(common)
             && held.contains(&self.cursor.next())
         {
             let start = self.cursor.next();
-            let instances = start..held.end.min(self.limit(term));
+            let instances = start..held.end.min(self.limit(common));
             for (first, decrees) in context.leader.learner().blocks(instances) {
                 let batch = Batch { ballot, first, decrees };
-                let is_next = first == self.cursor.next() && self.may_send(term);
-                if !is_next || !term.is_proposal(&batch, context) {
+                let is_next = first == self.cursor.next() && self.may_send(common);
+                if !is_next || !common.is_proposal(&batch, context) {
                     break;
                 }
                 self.cursor.on_sent(batch.end(), batch.decrees.size());
@@ -835,7 +846,7 @@ impl Follower {
             if instances.is_empty() {
                 return;
             }
-            let reference = Reference { epoch: term.epoch, ballot, instances };
+            let reference = Reference { epoch: common.epoch, ballot, instances };
             out.bulk.push((self.id, LogMessage::Chosen(reference)));
         }
     }
@@ -844,21 +855,21 @@ impl Follower {
     fn send_page(
         &mut self,
         page: &Page,
-        term: Term,
+        common: Common,
         leader: &leader::State,
         out: &mut Shipments,
     ) -> bool {
         let first = self.cursor.next();
         let instances = span(page.first, &page.decrees);
-        if !instances.contains(&first) || !self.may_send(term) {
+        if !instances.contains(&first) || !self.may_send(common) {
             return false;
         }
-        let Some(limit) = self.whole_until(term, leader) else { return false };
+        let Some(limit) = self.whole_until(common, leader) else { return false };
         let decrees = page.decrees.slice(places(page.first, &(first..limit)));
         let until = if limit < instances.end { limit } else { page.until };
         self.state = FollowerState::Replicate;
         self.cursor.on_sent(span(first, &decrees).end, decrees.size());
-        let message = Message::Chosen { first, decrees, until }.in_epoch(term.epoch);
+        let message = Message::Chosen { first, decrees, until }.in_epoch(common.epoch);
         out.bulk.push((self.id, LogMessage::Whole(message)));
         true
     }

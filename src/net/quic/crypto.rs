@@ -48,7 +48,7 @@ fn provider() -> CryptoProvider {
 }
 
 /// Returns the provider for certificates, whose types of keys the program chooses.
-fn provider_for_certificates() -> Arc<CryptoProvider> {
+pub fn provider_for_certificates() -> Arc<CryptoProvider> {
     let mut own = provider();
     if let Some(of_program) = CryptoProvider::get_default() {
         own.key_provider = of_program.key_provider;
@@ -77,7 +77,7 @@ fn private_key(seed: [u8; 32]) -> Vec<u8> {
 }
 
 /// Returns the private and the public key of Ed25519 with this seed, in DER. The simulator makes certificates of them.
-#[cfg(feature = "full")]
+#[cfg(feature = "simulator")]
 pub fn key_pair(seed: [u8; 32]) -> Option<(Vec<u8>, Vec<u8>)> {
     let private = PrivatePkcs8KeyDer::from(private_key(seed));
     let signer = provider().key_provider.load_private_key(private.into()).ok()?;

@@ -34,7 +34,7 @@ pub(super) fn is_of_earlier_version(datagram: &[u8]) -> bool {
 }
 
 /// Returns true if a packet belongs to a handshake.
-#[cfg(feature = "full")]
+#[cfg(feature = "simulator")]
 pub fn has_long_header(packet: &[u8]) -> bool {
     packet.first().is_some_and(|first| first & LONG_HEADER != 0)
 }

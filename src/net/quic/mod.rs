@@ -43,8 +43,9 @@ use smallvec::SmallVec;
 
 pub use self::config::{MIN_PACKET, Settings, USUAL_PACKET};
 pub use self::connections::Connections;
+pub use self::crypto::provider_for_certificates;
 pub use self::queue::{Class, Ticket, Transit};
-#[cfg(feature = "full")]
+#[cfg(feature = "simulator")]
 pub use self::{crypto::key_pair, ids::has_long_header};
 use crate::membership::party::Party;
 

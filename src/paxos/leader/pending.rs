@@ -49,7 +49,7 @@ impl PendingRequests {
         let follows_tick = || self.waiting.back().is_some_and(|last| last.time().is_some());
         // The host submits only few commands, and ticks matter most when clients must wait.
         if !command.is_reserved() {
-            executor.has_memory(command.payload, must_wait, *store)?;
+            executor.takes(command.payload, must_wait, *store)?;
             // A tick goes before the command that has caused it, and must not take its place.
             if self.waiting.len() >= limits.waiting && !follows_tick()
                 || self.bytes >= capacities.pending_bytes

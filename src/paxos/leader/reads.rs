@@ -150,7 +150,7 @@ pub(super) fn answer(
     let answer = if query.asks_only_index() {
         Some(Answer::Reply([].into()))
     } else {
-        executor.machine().query(query.payload, reply)
+        executor.query(query, instance, reply)
     };
     match answer {
         Some(answer) => Message::Reply { id, done: Done { instance, position, answer } },

@@ -63,6 +63,10 @@ impl Leader {
             Ok(()) if !self.setup.has(Switch::Batching) => self.propose(state, step),
             Ok(()) if matches!(state.stance, Stance::Primary(_)) => step.set(Timer::Propose),
             Ok(()) => {}
+            // A primary with a newer program may have taken the command. This leader will find it in phase 1.
+            Err(Refusal::Malformed) if !is_current => {
+                step.send(src, Message::Refused { id, reason: Refusal::Overloaded });
+            }
             Err(reason) => step.send(src, Message::Refused { id, reason }),
         }
     }

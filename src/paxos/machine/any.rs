@@ -46,7 +46,13 @@ pub trait Object: Send + Sync {
     fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>);
     fn reads_time(&self) -> bool;
     fn due(&self, time: Duration, bytes: usize) -> Vec<Vec<u8>>;
-    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> Result<bool, Panicked>;
+    fn query(
+        &self,
+        context: Context,
+        command: &[u8],
+        reply: &mut Vec<u8>,
+    ) -> Result<bool, Panicked>;
+    fn accepts(&self, command: &[u8]) -> bool;
     /// The answer that a state machine on disk gave at this instance before its member was restarted.
     fn saved_answer(&self, _instance: Instance) -> Option<Answer> {
         None
@@ -101,8 +107,17 @@ impl<M: StateMachine> Object for M {
         commands
     }
 
-    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> Result<bool, Panicked> {
-        Ok(StateMachine::query(self, command, reply))
+    fn query(
+        &self,
+        context: Context,
+        command: &[u8],
+        reply: &mut Vec<u8>,
+    ) -> Result<bool, Panicked> {
+        Ok(self.query_at(context, command, reply))
+    }
+
+    fn accepts(&self, command: &[u8]) -> bool {
+        M::accepts(command)
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -398,6 +413,7 @@ impl AnyStateMachine {
     #[doc(hidden)]
     pub fn apply_in(&mut self, context: Context, command: &[u8]) -> Result<Answer, Panicked> {
         let mut reply = Vec::new();
+        let context = Context { version: self.active, ..context };
         self.apply_at(context, command, &mut reply).map(|()| Answer::of(&reply, None))
     }
 
@@ -461,12 +477,18 @@ impl AnyStateMachine {
 
     /// Answers a read with the help of this buffer; `None` if the command must go through the log.
     #[doc(hidden)]
-    pub fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> Option<Answer> {
+    pub fn query(&self, context: Context, command: &[u8], reply: &mut Vec<u8>) -> Option<Answer> {
         reply.clear();
-        match ask(|| self.object.query(command, reply)).flatten() {
+        let context = Context { version: self.active, ..context };
+        match ask(|| self.object.query(context, command, reply)).flatten() {
             Ok(is_read) => is_read.then(|| Answer::of(reply, None)),
             Err(Panicked) => Some(Answer::Panicked),
         }
+    }
+
+    #[doc(hidden)]
+    pub fn accepts(&self, command: &[u8]) -> bool {
+        ask(|| self.object.accepts(command)).unwrap_or(false)
     }
 
     /// The first commands that are due, until they have this many bytes.

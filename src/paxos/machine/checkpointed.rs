@@ -14,7 +14,7 @@ use std::time::Duration;
 use super::{Answer, AnyStateMachine, Context, Panicked};
 use crate::invariants::{Invariants, holds};
 use crate::message::{CommandRef, Instance};
-use crate::pieces::Payload;
+use crate::payload::Payload;
 use crate::rules::Rules;
 
 /// A panic of the state machine.
@@ -161,7 +161,7 @@ impl Checkpointed {
         command: CommandRef<'_>,
     ) -> Result<(), Panicked> {
         let payload = match (Payload::decode(command.payload), self.joined.get(&at)) {
-            (Payload::Command(payload), _) => payload,
+            (Payload::Command(payload) | Payload::Conditional(_, payload), _) => payload,
             (Payload::Piece(_), Some(whole)) => whole.as_slice(),
             (Payload::Piece(_), None) => return Ok(()),
         };

@@ -330,6 +330,8 @@ fn a_refusal_ends_a_request_unless_it_is_for_now() {
         Refusal::HistoryFull => Some(Outcome::Rejected(Rejected::HistoryFull)),
         Refusal::Expired | Refusal::Forgotten => Some(Outcome::Unknown(Unknown::Forgotten)),
         Refusal::StoreFull(_) => Some(Outcome::Unknown(Unknown::Silence)),
+        Refusal::Malformed => Some(Outcome::Rejected(Rejected::Malformed)),
+        Refusal::Deposed => Some(Outcome::Rejected(Rejected::Deposed)),
         Refusal::Overloaded | Refusal::WindowExceeded => None,
     };
     for reason in [
@@ -340,13 +342,18 @@ fn a_refusal_ends_a_request_unless_it_is_for_now() {
         Refusal::StoreFull(StoreFull { bytes: 9, limit: 8, is_quota: false }),
         Refusal::Overloaded,
         Refusal::WindowExceeded,
+        Refusal::Malformed,
+        Refusal::Deposed,
     ] {
         let ((mut session, id), mut asking) = (asked(), Asking::default());
         session.on_message(LeaderId(0), Message::Refused { id, reason }, &mut asking);
         assert_eq!(outcome(asking), expected(reason), "{reason}");
         assert_eq!(
             session.client().is_none(),
-            matches!(reason, Refusal::Expired | Refusal::StoreFull(_) | Refusal::TooLarge)
+            matches!(
+                reason,
+                Refusal::Expired | Refusal::StoreFull(_) | Refusal::TooLarge | Refusal::Malformed
+            )
         );
     }
 }

@@ -48,8 +48,8 @@ fn a_primary_below_the_trim_point_steps_down_and_asks_for_what_it_lacks() {
 fn every_command_waits_while_the_log_outgrows_a_snapshot_that_is_being_written() {
     let executor = Executor::new(AnyStateMachine::new(Tape::default()));
     let delete = [];
-    assert_eq!(executor.has_memory(&delete, false, 0), Ok(()));
-    assert_eq!(executor.has_memory(&delete, true, 0), Err(Refusal::Overloaded));
+    assert_eq!(executor.takes(&delete, false, 0), Ok(()));
+    assert_eq!(executor.takes(&delete, true, 0), Err(Refusal::Overloaded));
 }
 
 /// The commands that a leader has taken and not yet answered have a maximum total size.

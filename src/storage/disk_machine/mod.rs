@@ -33,7 +33,17 @@ pub type DiskSync<View> = fn(&View) -> Result<(), DiskError>;
 /// the command. A command has up to [`LARGEST_COMMAND`](crate::LARGEST_COMMAND) bytes.
 ///
 /// **The machine must store each command's changes together with its instance, atomically.** It need not sync them. A
-/// crash may take its last commands away, and the member applies them again. It never gets a command that it has.
+/// crash may take its last commands away, and the member applies them again. It never gets a command that it has. If it has
+/// lost many, it is restored from a snapshot, and neither role of the member answers meanwhile.
+///
+/// - A snapshot from another member is restored in the background. If the machine fails in that, the member keeps the file,
+///   reports the error, and tries again after 2 to 30 seconds.
+/// - Each backup needs room for one more copy of the state while it is made, and a member that fetches the state needs room
+///   for two. [`Rescued`](crate::Rescued) and a restore make a copy below `TMPDIR`.
+/// - A member that stops in order keeps its replies. After a crash, it lacks those since its last snapshot or orderly stop,
+///   and a client that asks it again gets [`Answer::NotKept`](crate::Answer::NotKept).
+///
+/// [`TypedDiskMachine`](crate::TypedDiskMachine) has commands and replies of your own types.
 ///
 /// ```
 /// use std::io::{Read, Write};
@@ -104,6 +114,14 @@ pub trait DiskMachine: Send + 'static {
     /// It runs on another thread while commands are applied. **Once it has returned, the log before that state may be
     /// deleted,** so no crash may take the machine back behind it. An error or a panic stops this member. A copy of the
     /// folder of a killed machine must open too, because that is how `recover` reads it.
+    ///
+    /// | | with `SYNC` | without |
+    /// | --- | --- | --- |
+    /// | beside the machine's files | the sessions; while a member lags, the primary keeps the log for it, up to the size of the state | snapshots: plan for four times the size of the machine's files, plus the commands that arrive while one is written |
+    /// | `save` is called | for a backup, and for a member that lacks more than that log | each time that the commands are nearly as large as the state |
+    /// | if the machine's files are lost | the member fetches the state from another | the member restores its own snapshot |
+    ///
+    /// A member converts its folder at the first start after you add `SYNC`, or take it out.
     const SYNC: Option<DiskSync<Self::View>> = None;
 
     /// The state at one moment, such as a read transaction. Later commands must neither change it nor wait for it.
@@ -152,6 +170,17 @@ pub trait DiskMachine: Send + 'static {
     /// and the member goes on.
     fn query(&self, _command: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
         Ok(None)
+    }
+
+    /// Does the same as [`query`](DiskMachine::query): see [`StateMachine::query_at`](crate::StateMachine::query_at).
+    fn query_at(&self, context: Context, command: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
+        let _ = context;
+        self.query(command)
+    }
+
+    /// See [`StateMachine::accepts`](crate::StateMachine::accepts).
+    fn accepts(_command: &[u8]) -> bool {
+        true
     }
 
     /// Returns a checksum of the state in a view: see [`StateMachine::digest`](crate::StateMachine::digest). Take it of

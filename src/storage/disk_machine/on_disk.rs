@@ -34,7 +34,7 @@ trait Open: Send {
     fn apply(&mut self, context: Context, command: &[u8]) -> Result<Vec<u8>, DiskError>;
     fn finish_batch(&mut self) -> Result<(), DiskError>;
     fn view(&self) -> Result<AnyView, DiskError>;
-    fn query(&self, command: &[u8]) -> Result<Option<Vec<u8>>, DiskError>;
+    fn query(&self, context: Context, command: &[u8]) -> Result<Option<Vec<u8>>, DiskError>;
     fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, DiskError>;
     fn due(&self, time: Duration) -> Option<Vec<u8>>;
     fn elected(&self, member: &str) -> Option<Vec<u8>>;
@@ -59,8 +59,8 @@ impl<M: DiskMachine> Open for M {
         Ok(Arc::new(M::view(self)?))
     }
 
-    fn query(&self, command: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
-        M::query(self, command)
+    fn query(&self, context: Context, command: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
+        M::query_at(self, context, command)
     }
 
     fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, DiskError> {
@@ -91,6 +91,7 @@ struct Kind {
     name: &'static str,
     version: u32,
     reads_time: bool,
+    accepts: fn(&[u8]) -> bool,
     open: Box<Opener>,
     save: fn(&AnyView, &mut dyn Write) -> Result<(), DiskError>,
     restore: fn(&Path, &mut dyn Read) -> Result<(), DiskError>,
@@ -164,6 +165,7 @@ impl<M: DiskMachine> WrapsOnDisk<OnDisk, M> for AnyStateMachine {
             name: M::NAME,
             version: M::VERSION,
             reads_time: M::READS_TIME,
+            accepts: M::accepts,
             open: Box::new(move |folder| Ok(Box::new(open(folder)?))),
             save: |view, to| M::save(view.downcast_ref().ok_or("the view has another type")?, to),
             restore: M::restore,
@@ -477,8 +479,17 @@ impl Object for OnDisk {
         Vec::from_iter(self.ask("due", |machine| Ok(machine.due(time))).flatten())
     }
 
-    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> Result<bool, Panicked> {
-        let own = self.ask("query", |machine| machine.query(command)).ok_or(Panicked)?;
+    fn accepts(&self, command: &[u8]) -> bool {
+        (self.kind.accepts)(command)
+    }
+
+    fn query(
+        &self,
+        context: Context,
+        command: &[u8],
+        reply: &mut Vec<u8>,
+    ) -> Result<bool, Panicked> {
+        let own = self.ask("query", |machine| machine.query(context, command)).ok_or(Panicked)?;
         let Some(own) = own else { return Ok(false) };
         *reply = own;
         Ok(true)

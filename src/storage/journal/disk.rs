@@ -539,6 +539,34 @@ pub fn is_made(folder: &dyn Folder, identity: &Label) -> Result<bool, JournalErr
     Err(JournalError::Exists(segment_name(FIRST)))
 }
 
+/// Whether a folder has a journal that may have promised something.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Usage {
+    /// The folder has no journal, or an unfinished one.
+    Nothing,
+    /// It has a founder's journal with this id, which has never taken part.
+    UnusedFounder(JournalId),
+    /// It has any other journal, or cannot be read.
+    Other,
+}
+
+pub fn usage(folder: &dyn Folder) -> Usage {
+    if has_joined(folder).unwrap_or(true) {
+        return Usage::Other;
+    }
+    match read(folder, None) {
+        Ok(read) if read.is_unused() && !read.owner.label.joins => {
+            Usage::UnusedFounder(read.owner.label.id)
+        }
+        Err(JournalError::Missing | JournalError::HalfMade)
+            if list(folder).is_ok_and(|it| it.trace().is_none()) =>
+        {
+            Usage::Nothing
+        }
+        _ => Usage::Other,
+    }
+}
+
 /// What a member finds in its journal when it starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
@@ -735,9 +763,11 @@ pub enum JournalError {
         "there is no journal here. {}",
         advice::advice(
             Remedy::Rejoin,
-            "If this member has never run, call `Member::create` once, which makes one. If it has run, its disk is \
-             lost, and so is what it promised: call `Member::join`, and say `synod member replace`. See \
-             docs/recovery.md"
+            format_args!(
+                "If this member has never run, call `Member::create` once, which makes one. If it has run, its disk is \
+                 lost, and so is what it promised: {}. See docs/recovery.md",
+                advice::either("call `Member::join`, and say `synod member replace`", advice::REJOIN)
+            )
         )
     )]
     Missing,
@@ -768,7 +798,8 @@ pub enum JournalError {
     #[error(
         "this journal was not made for the cluster in the file: {differences}. A cluster's members, \
          their order and roles, quorums, state machine and lease cannot be changed in the file: use the file that \
-         the journal was made with, and `synod member` to change members"
+         the journal was made with, and {} to change members",
+        advice::either("`synod member`", "a `Change`")
     )]
     OtherCluster {
         /// A description of the differences between the two configurations.
@@ -812,7 +843,10 @@ pub enum JournalError {
          it must not vote again. An older copy of its files does not help, and must not be used. {advice}",
         advice = advice::advice(
             Remedy::Rejoin,
-            "Give it a new disk with `synod member replace`. See docs/recovery.md"
+            advice::either(
+                "Give it a new disk with `synod member replace`. See docs/recovery.md",
+                format_args!("Give it a new disk: {}. See docs/recovery.md", advice::REJOIN)
+            )
         )
     )]
     Damaged {

@@ -12,6 +12,8 @@
 //!
 //! Clusters that were founded before 0.1.3 have the digest of the state there, and begin at [`BEGINNING`].
 
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,6 +100,24 @@ impl SnapshotFile {
     }
 }
 
+impl SnapshotFile {
+    /// Copies this backup to `to`, for a new cluster of this machine, and returns the value of its `begins`. The machine's
+    /// revisions, if it has any, go on above all that the old cluster can have had at the time `now`.
+    pub(crate) fn copy_to_begin(
+        &self,
+        machine: &AnyStateMachine,
+        to: &Path,
+        now: Duration,
+    ) -> Result<StateDigest, SnapshotError> {
+        let own_name = machine.name().unwrap_or(&self.cluster().machine);
+        self.origin().check(own_name).map_err(SnapshotError::Foreign)?;
+        let mut state = self.load(machine)?;
+        state.raise_revision(now).map_err(io::Error::other)?;
+        state.save_as(to, &self.origin().added_to(self.cluster()))?;
+        Ok(SnapshotFile::at(to)?.begins(now))
+    }
+}
+
 impl Stored {
     /// Returns a state that no cluster has had, in its newest version, and the identity for its file. A new cluster takes
     /// only `machine` from that identity.
@@ -132,6 +152,15 @@ impl Stored {
     pub(crate) fn max_later_revisions(&self, now: Duration) -> u64 {
         let age = now.saturating_sub(Duration::from_millis(self.snapshot.sessions.time.now()));
         MARGIN.saturating_add(u64::try_from(age.as_micros()).unwrap_or_default())
+    }
+
+    /// Raises the revision above all that the cluster can have had at the time `now`, and returns it. Returns `None` if the state
+    /// machine has no revisions.
+    pub(crate) fn raise_revision(&mut self, now: Duration) -> Result<Option<u64>, String> {
+        if !self.snapshot.machine.has_revision() {
+            return Ok(None);
+        }
+        self.bump_revision(self.max_later_revisions(now)).map(Some)
     }
 
     /// Raises the revision of the state machine, and returns the new one.

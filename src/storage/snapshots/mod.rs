@@ -46,14 +46,14 @@ use synod_paxos::{Block, Instance, Invariants, Snapshot, holds};
 use self::background::Background;
 use self::backups::Backup;
 pub use self::beginning::BEGINNING;
-#[cfg(feature = "full")]
+#[cfg(feature = "simulator")]
 pub use self::checkpoint::{KEPT as KEPT_CHECKPOINTS, PREFIX as CHECKPOINT_PREFIX};
 use self::compaction::Compaction;
-#[cfg(feature = "full")]
+#[cfg(feature = "simulator")]
 pub use self::history::MOST_HISTORIES;
 pub use self::history::{Excerpt, History};
 use self::incoming::{Incoming, Setbacks};
-#[cfg(feature = "full")]
+#[cfg(feature = "simulator")]
 pub use self::increment::PREFIX as INCREMENT_PREFIX;
 pub use self::origin::Origin;
 pub use self::outgoing::FetchedFile;

@@ -550,7 +550,7 @@ impl SnapshotDir {
 }
 
 const MAGIC: &[u8; 4] = b"syns";
-const VERSION: u32 = 6;
+const VERSION: u32 = 7;
 /// The number of bytes in a snapshot file before the state.
 const HEAD: usize = 16;
 const DIGEST: usize = 32;
@@ -644,9 +644,11 @@ fn write(
     let Snapshot { until, applied, ref sessions, ref machine, ref epoch } = **snapshot;
     let (chain, sessions) = (Cow::Borrowed(chain), Cow::Borrowed(sessions));
     let state = State { cluster: cluster.to_string().into(), until, applied, chain, sessions };
-    let Sessions { time, pieces, .. } = &snapshot.sessions;
-    let state =
-        codec::to_vec(&(state, machine.active(), time, epoch, pieces, time.stamp), usize::MAX);
+    let Sessions { time, pieces, term, .. } = &snapshot.sessions;
+    let state = codec::to_vec(
+        &(state, machine.active(), time, epoch, pieces, time.stamp, term),
+        usize::MAX,
+    );
     let state = state.map_err(io::Error::other)?;
     let mut hasher = blake3::Hasher::new();
     let mut add = |bytes: &[u8]| {
@@ -741,6 +743,9 @@ impl SnapshotFile {
         }
         if version >= 6 {
             state.sessions.to_mut().time.stamp = codec::take(rest)?;
+        }
+        if version >= 7 {
+            state.sessions.to_mut().term = codec::take(rest)?;
         }
         codec::decode::<()>(rest, 0)?;
         state.sessions.invariants().map_err(SnapshotError::Unsound)?;

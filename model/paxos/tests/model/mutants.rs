@@ -272,6 +272,7 @@ const RETRYING: ClientBounds = ClientBounds {
     is_original: true,
     resumes: &[],
     reads_locally: false,
+    works_for: None,
 };
 
 /// A copy of the system `RETRY` in which leaders keep no replies.
@@ -304,6 +305,7 @@ const RETRY_LEADER: LeaderBounds = LeaderBounds {
     joins: false,
     pieces_of: None,
     successors: &[],
+    takes_over: false,
 };
 
 /// Phase 1 can force a new primary to propose a command, and a faulty primary may then propose this command a second

@@ -6,6 +6,7 @@
 //!   some ticks also carry a **stamp** with [the time of these timers](timer_clock).
 //! - A [**due command**](crate::StateMachine::due) is one that the state machine asks for at a
 //!   certain time, for example to expire keys.
+//! - A [**takeover**](synod_paxos::term) begins the term of a new primary.
 //! - An [**election command**](crate::StateMachine::elected) tells the state machine which member
 //!   has become primary.
 //! - An [**activation**](rollout) switches all leaders to a new version of the state machine.
@@ -22,7 +23,7 @@ use synod_paxos::limits::MAX_COMMAND;
 use synod_paxos::log_time::{RESOLUTION, tick_interval};
 use synod_paxos::machine::LEAST_DUE;
 use synod_paxos::machine::timer_lag::with_timer_lag;
-use synod_paxos::{Command, Instance, Invariants, RequestId, Stance, Timer, holds};
+use synod_paxos::{Command, Instance, Invariants, RequestId, Stance, Term, Timer, holds};
 
 use self::clock_file::ClockFile;
 use self::rollout::Rollout;
@@ -51,6 +52,8 @@ pub struct Submitter {
     last_tick_end: Instance,
     /// The time that this leader wrote into its last tick.
     last_tick_time: u64,
+    /// The time of reads, as it was when no command was waiting.
+    read_time: u64,
     /// The id of the last submitted command that the state machine itself had scheduled, or of a later stamp.
     last_due_id: RequestId,
     /// When the state machine's scheduled commands (such as key expiry) were last submitted; 0 if more may follow
@@ -80,6 +83,7 @@ impl Submitter {
             rollout: Rollout::default(),
             last_tick_end: Instance(0),
             last_tick_time: 0,
+            read_time: 0,
             last_due_id: RequestId::default(),
             last_due_time: 0,
             due_bytes: 0,
@@ -108,6 +112,22 @@ impl Submitter {
     /// Returns the cluster's time, in milliseconds since 1970.
     fn millis(&self, view: View<'_>) -> u64 {
         self.clock.time(view.now).as_millis() as u64
+    }
+
+    /// Returns the time for a client's read, in milliseconds since 1970; `None` if the state machine reads no time.
+    ///
+    /// No later command may get an earlier time, or a read could show a lease as expired which that command still finds held.
+    /// The next command may get a tick that is a little old, and one that waits has its tick already. While commands wait,
+    /// their ticks move the time of reads on.
+    pub fn read_time(&mut self, view: View<'_>) -> Option<u64> {
+        let leader = view.leader()?;
+        if !leader.executor().machine().reads_time() {
+            return None;
+        }
+        if leader.unanswered(false).0 == 0 {
+            self.read_time = self.millis(view).saturating_sub(RESOLUTION);
+        }
+        Some(self.read_time)
     }
 
     /// Periodically moves the cluster's shared time towards this machine's wall clock, and saves the offset between the
@@ -222,7 +242,7 @@ impl Submitter {
     /// Returns the commands that this leader must propose first if it wins the election campaign that it has just
     /// begun. Returns `None` if no new campaign has begun.
     ///
-    /// The commands activate a new version of the state machine, and tell the state machine who was elected. A
+    /// The commands begin its term, activate a new version of the state machine, and tell that who was elected. A
     /// candidate queues commands in order of arrival, so these commands come before any client's.
     #[inline]
     pub fn on_campaign(&mut self, view: View<'_>) -> Option<Vec<Command>> {
@@ -234,7 +254,9 @@ impl Submitter {
         self.election_command = None;
         let ballot = leader.stance().ballot()?;
         let role_name = view.me.name();
-        let mut commands = Vec::from_iter(self.rollout.activation(view));
+        let term = Term::new(leader.epoch().number, ballot);
+        let mut commands = vec![Command::takeover(term, view.end())];
+        commands.extend(self.rollout.activation(view));
         let member_name = role_name.split('/').next()?;
         if let Some(payload) = leader.executor().machine().elected(member_name) {
             let elected = Command::elected(&payload, ballot, view.end());
@@ -271,6 +293,8 @@ impl Submitter {
 
     /// Creates a tick: a command that writes the cluster's current time into the log.
     fn tick(&mut self, view: View<'_>) -> Command {
+        // Reads must not fall back to an old time while this tick waits.
+        self.read_time(view);
         let time = self.millis(view);
         self.last_tick_end = view.end();
         self.last_tick_time = time;

@@ -95,7 +95,7 @@ use synod_paxos::{DiskId, Invariants, holds};
 
 use self::rule::Rule;
 use super::handshake::Handshake;
-use crate::advice::{Remedy, advice};
+use crate::advice::{Remedy, advice, current_file, either, replace_disk};
 use crate::env::rate_limit::RateLimit;
 use crate::host::outbox::{Outbox, Parcel};
 use crate::host::stop::Stop;
@@ -483,6 +483,11 @@ impl Admission {
         Arc::clone(&self.is_admitted)
     }
 
+    /// Returns the journal that this role remembers of the role with this name.
+    pub fn journal_of(&self, role: &str) -> Option<JournalId> {
+        self.peers.of(role).map(|remembered| remembered.journal)
+    }
+
     fn is_admitted(&self) -> bool {
         self.is_admitted.load(Ordering::Relaxed)
     }
@@ -496,8 +501,7 @@ impl Admission {
             return vec!["an operator, as other members have another file".to_owned()];
         }
         if self.rule.is_first_start && self.epoch > 0 && !self.awaited_parties().is_empty() {
-            let advice =
-                advice(Remedy::ReplaceDisk, "empty its data directory, and start it with --join");
+            let advice = replace_disk();
             return vec![format!("an operator, as the members have changed: {advice}")];
         }
         if let Some(words) = self.describe_machine_conflict() {
@@ -576,7 +580,8 @@ impl Admission {
             return format!(
                 "{member} does not take part: members that are up have another file. Copy their cluster.toml to this \
                  machine. Do not copy this one to them: they would not start with it. If their file does not have \
-                 {member}, add it with `synod member add`"
+                 {member}, add it with {}",
+                either("`synod member add`", "`Change::add`")
             );
         }
         if let Some(words) = self.describe_machine_conflict() {
@@ -602,8 +607,10 @@ impl Admission {
             if self.rule.is_first_start { Remedy::CompleteFounding } else { Remedy::RegainQuorum },
             format_args!(
                 "Those that are up may be slow, or may not reach {member}: if it has moved, restart them with the file \
-                 that has its new address, which after a change of members must come from `synod member list --file`. \
-                 A member that will never answer can be named with --without; read docs/recovery.md first"
+                 that has its new address, which after a change of members must be {}. \
+                 A member that will never answer can be named with {}; read docs/recovery.md first",
+                current_file(),
+                either("--without", "`Conditions::without`")
             ),
         );
         format!(

@@ -36,12 +36,12 @@ use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
 use synod_paxos::{
-    AcceptorId, AnyStateMachine, Command, DiskId, Epoch, Invariants, LeaderId, Stance, State,
-    Timer, holds,
+    AcceptorId, AnyStateMachine, Command, DiskId, Epoch, Invariants, LeaderId, Stance, State, Term,
+    Timer, holds, leader,
 };
 
 use self::trials::Trials;
-use crate::advice::{Remedy, advice};
+use crate::advice::{Remedy, advice, either};
 use crate::env::folder::Folder;
 use crate::env::rate_limit::RateLimit;
 use crate::host::outbox::{Input, Origin, Outbox, Parcel};
@@ -76,13 +76,19 @@ pub trait Observer: Debug + Send {
     /// the addresses of the previous test. Returns the ids under which the host can send to them.
     fn on_trial(&mut self, membership: &Membership, addresses: &[String]) -> Vec<Party>;
 
+    /// Returns the cluster's file with these members, and without any secret.
+    fn config(&self, _membership: &Membership) -> Option<String> {
+        None
+    }
+
     /// Returns how much memory and disk space this member has for the state machine.
     fn room(&self) -> Room {
         Room::UNKNOWN
     }
 
     /// Reports the name of the member that this role now believes to be primary; `None` if it knows of no primary.
-    fn on_primary(&mut self, _member: Option<String>) {}
+    /// The term is that of this primary, once it has begun in the applied log.
+    fn on_primary(&mut self, _member: Option<String>, _term: Option<Term>) {}
 }
 
 /// Keeps a role's copy of the membership up to date, by exchanging gossip messages with its peers.
@@ -106,8 +112,8 @@ pub struct Gossip {
     /// membership that this role knows.
     seeds: Vec<Party>,
     trials: Trials,
-    /// The primary that was last reported to the observer.
-    primary: Option<LeaderId>,
+    /// The primary and the term that were last reported to the observer.
+    primary: (Option<LeaderId>, Option<Term>),
     next_round: Instant,
     /// The pause that will follow the next round of gossip.
     interval: Duration,
@@ -137,7 +143,7 @@ impl Gossip {
             protocol_versions: BTreeMap::new(),
             seeds: Vec::new(),
             trials: Trials::default(),
-            primary: None,
+            primary: (None, None),
             next_round: now,
             interval: MIN_INTERVAL,
             upgrade_delay: Duration::ZERO,
@@ -318,13 +324,14 @@ impl Gossip {
             Stance::Candidate(_) => None,
             Stance::Primary(_) => Some(LeaderId(view.me.party().place())),
         });
-        if primary == self.primary {
+        let term = view.leader().and_then(leader::State::term_of_primary);
+        if (primary, term) == self.primary {
             return;
         }
-        self.primary = primary;
+        self.primary = (primary, term);
         if let Some(observer) = &mut self.observer {
             let name = primary.map(|primary| Names::of(view.membership()).leader(primary));
-            observer.on_primary(name);
+            observer.on_primary(name, term);
         }
     }
 
@@ -398,15 +405,19 @@ impl Gossip {
         if self.membership_versions.is_empty() {
             let advice = advice(
                 Remedy::CompleteJoin,
-                "see whether they are up at the addresses in the file. A cluster that has never run is started with \
-                 --new, on empty data directories",
+                format_args!(
+                    "see whether they are up at the addresses in the file. A cluster that has never run is started {}, on empty \
+                     data directories",
+                    either("with --new", "after `Member::create`")
+                ),
             );
             return format!("an answer from any member: {advice}");
         }
         let name = view.me.name();
         let member = name.split('/').next().unwrap_or_default();
         let verb = if view.membership().members().contains(&member) { "replace" } else { "add" };
-        advice(Remedy::AwaitAddition, format_args!("`synod member {verb} {member}`"))
+        let call = format_args!("`Member::ask_to_join`, or `Change::{verb}`");
+        advice(Remedy::AwaitAddition, either(format_args!("`synod member {verb} {member}`"), call))
     }
 }
 
