@@ -12,7 +12,7 @@ use synod_paxos::AnyStateMachine;
 
 use super::Application;
 use super::bytes::for_shell;
-use super::output::{Exit, Verdict, fail, fail_by, grouped, say, warn};
+use super::output::{Exit, Verdict, fail, fail_by, grouped, say};
 use super::restore::{Restore, StateFile, convert, explain_revision};
 use super::snapshot::open;
 use crate::config::key_file::{KEY_FILE, KeyFile};
@@ -20,7 +20,6 @@ use crate::config::sample::{begin_with, with_key_file, with_tolerant_timing, wit
 use crate::config::{Address, BEGINS, ClusterConfig, ConfigError, MemberConfig, check_name};
 use crate::env::Environment;
 use crate::member::Member;
-use crate::storage::journal::segment::SEGMENT;
 use crate::storage::snapshots::SnapshotFile;
 use crate::system::files::sync_folder;
 
@@ -92,9 +91,6 @@ impl Layout {
     }
 }
 
-/// If the journals take at least this many MiB, the command prints a warning.
-const MUCH: usize = 512;
-
 pub(super) fn run(args: &Args, application: &Application) -> Exit {
     let Some(path) = &args.state else { return found(&args.layout, None, application) };
     let converted = convert(path, application)?;
@@ -164,11 +160,6 @@ pub(super) fn found(
         });
     }
     let here = if args.hosts.is_empty() { config.members.as_slice() } else { &[] };
-    // Each member has two journals: one for its leader, and one for its acceptor.
-    let mebibytes = here.len() * 2 * (SEGMENT >> 20);
-    if mebibytes >= MUCH {
-        warn(format_args!("the journals take {} MiB of disk to begin with", grouped(mebibytes)));
-    }
     let state = state.map(|(path, _)| path);
     if let Err(error) = fill(&folder, &text, args, state, &config, here) {
         // This command has just created the folder, so the folder contains only incomplete files.

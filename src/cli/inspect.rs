@@ -305,7 +305,7 @@ fn show(report: &Report) {
     let rows = [
         ("cluster", cluster.clone()),
         ("member", member.clone()),
-        ("segments", format!("{} of {} bytes", grouped(segments), grouped(segment_bytes))),
+        ("segments", format!("{} of up to {} bytes", grouped(segments), grouped(segment_bytes))),
         ("in use", counted(*used_bytes as u64, "byte")),
         ("torn", or_none(torn)),
         ("entries", grouped(entries)),

@@ -322,7 +322,7 @@ fn after_large_batches_a_segment_is_not_written_twice() {
     const SIZE: usize = 1 << 20;
     let taken = |bytes: usize| {
         let path = Temporary::new(&format!("holes-{bytes}"));
-        create(&mut Directory::lock(&path).unwrap(), &identity(), SIZE, JournalId(7)).unwrap();
+        create(&mut Directory::lock(&path).unwrap(), &identity(), SEGMENT, JournalId(7)).unwrap();
         let open =
             || DiskJournal::open(Box::new(Directory::lock(&path).unwrap()), &identity()).unwrap();
         let (mut journal, mut saved) = (open().0, Vec::new());
@@ -344,6 +344,59 @@ fn after_large_batches_a_segment_is_not_written_twice() {
 }
 
 const SPARE: &str = "spare.unfinished";
+
+/// Returns the size of each segment.
+fn sizes(disk: &Disk) -> Vec<usize> {
+    let segments = disk.files().into_iter().filter(|(name, _)| name.starts_with("journal-"));
+    segments.map(|(_, bytes)| bytes.len()).collect()
+}
+
+#[test]
+fn segments_begin_small_and_double_up_to_their_full_size() {
+    let disk = new_journal(6 * SMALLEST_SEGMENT);
+    let mut saved = Vec::new();
+    while disk.segments() < 5 {
+        let (mut journal, found) = open(&disk).unwrap();
+        assert_eq!(found, saved);
+        saved.push(vote(saved.len() as u64, vec![7; 20_000]));
+        journal.append(saved[saved.len() - 1..].to_vec()).unwrap();
+        assert_eq!(journal.stats().unwrap().bytes, sizes(&disk).iter().sum::<usize>() as u64);
+    }
+    assert_eq!(sizes(&disk), [1, 2, 4, 6, 6].map(|factor| factor * SMALLEST_SEGMENT));
+    assert_eq!(sizes(&new_journal(SEGMENT)), [1 << 20]);
+}
+
+#[test]
+fn a_small_segment_keeps_the_size_in_its_head() {
+    let (disk, _) = journal_of(2 * SMALLEST_SEGMENT, &[vec![vote(0, vec![7])]]);
+    let refusal = |change: fn(&mut Vec<u8>)| {
+        open(&disk.change("journal-00000001", change)).unwrap_err().to_string()
+    };
+    assert!(refusal(|bytes| bytes.truncate(SMALLEST_SEGMENT / 2)).contains("it ends here"));
+    assert!(refusal(|bytes| bytes.resize(2 * SMALLEST_SEGMENT, 0)).contains("it ends here"));
+    assert!(refusal(|bytes| bytes[33] ^= 1).contains("its head"));
+}
+
+/// The first segment is half full, so the journal is preparing one that is too small for the next batch.
+#[test]
+fn a_batch_that_is_too_large_for_the_next_segment_survives_whichever_call_is_the_last() {
+    let first = vec![vote(0, vec![7; 20_000]), vote(1, vec![7; 20_000])];
+    let large = Vec::from_iter((2..12).map(|instance| vote(instance, vec![7; 20_000])));
+    let all = [first.clone(), large.clone()].concat();
+    for works in 0.. {
+        let (disk, mut journal) = journal_of(4 * SMALLEST_SEGMENT, std::slice::from_ref(&first));
+        assert!(disk.files().contains_key(SPARE));
+        disk.works(Some(works));
+        let is_saved = journal.append(large.clone()).is_ok();
+        for keeps in KEEPS {
+            let (_, found) = open(&disk.cut_power(keeps)).unwrap();
+            assert!(found == all || (!is_saved && found == first), "{works} calls");
+        }
+        if is_saved {
+            return assert_eq!(sizes(&disk), [SMALLEST_SEGMENT, 4 * SMALLEST_SEGMENT]);
+        }
+    }
+}
 
 /// Creates an empty journal whose helper prepares segments by this schedule.
 fn helped(schedule: &[usize]) -> Disk {
@@ -554,7 +607,7 @@ fn the_thread_that_makes_segments_ends_with_the_journal() {
     let open = || {
         let lock = Directory::lock(&folder).unwrap();
         let (journal, recovered) = DiskJournal::open(Box::new(lock), &identity()).unwrap();
-        (journal, recovered.storage.unwrap_or_default().0.len())
+        (journal, recovered.storage.unwrap_or_default().0.iter().flat_map(Record::votes).count())
     };
     // After a thread has ended, the operating system still lists it for a moment. Other tests may also run such
     // threads.

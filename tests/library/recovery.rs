@@ -398,9 +398,9 @@ fn a_newer_version_is_not_taken_for_damage() {
         let label = [b"synod journal 4\n", rest].concat();
         newer(&disk.change("identity", |bytes| *bytes = label.clone()), 4, 3);
         // The header of a newer version may have any length, and its segments may have another size.
-        let head = [b"synj\x03\0\0\0", rest].concat();
-        newer(&disk.change("journal-00000001", Vec::clear).add("journal-00000001", &head), 3, 2);
-        newer(&disk.change("journal-00000001", |bytes| bytes[4..].fill(9)), 0x0909_0909, 2);
+        let head = [b"synj\x04\0\0\0", rest].concat();
+        newer(&disk.change("journal-00000001", Vec::clear).add("journal-00000001", &head), 4, 3);
+        newer(&disk.change("journal-00000001", |bytes| bytes[4..].fill(9)), 0x0909_0909, 3);
     }
     // A single flipped bit in the version number counts as damage.
     for bit in 0..32 {

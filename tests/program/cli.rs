@@ -203,8 +203,6 @@ fn init_says_what_is_wrong_and_what_to_do() {
         assert!(error.contains("cannot be the name of a cluster, and of its folder"), "{error}");
         assert!(!error.contains("line "), "{error}");
     }
-    let many = init(&["many", "--members", "16"]);
-    assert!(err(&many).contains("the journals take 512 MiB of disk"), "{}", err(&many));
 }
 
 /// Each member creates its journals on its own machine. The lines of the output have at most 80 characters.

@@ -42,12 +42,11 @@ pub struct DiskJournal {
     id: JournalId,
     joins: bool,
     owner: Vec<u8>,
-    /// The size of a segment, in bytes.
-    size: usize,
+    /// The size in bytes up to which segments grow.
+    full_size: usize,
     open: Open,
-    /// The segments before the open segment. Each item contains the number of a segment, and the last instance for
-    /// which this segment contains a vote.
-    sealed: VecDeque<(u64, Option<Instance>)>,
+    /// The segments before the open segment.
+    sealed: VecDeque<Sealed>,
     /// The records that the journal repeats in a new segment when it deletes older segments.
     standing: Standing,
     /// The sequence number of the next entry.
@@ -95,10 +94,24 @@ const MAX_BATCH: Limit = Limit::new(usize::MAX, Site::OneEntryPerBatch, 0);
 struct Open {
     file: Box<dyn Medium>,
     number: u64,
+    size: usize,
     /// The offset in this segment at which the next entry begins.
     end: usize,
     /// The last instance for which this segment contains a vote.
     last: Option<Instance>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Sealed {
+    number: u64,
+    size: usize,
+    /// The last instance for which this segment contains a vote.
+    last: Option<Instance>,
+}
+
+/// Returns the space that a segment of this size has for the entries of one batch, in bytes.
+fn room_in(size: usize) -> usize {
+    size.saturating_sub(segment::START + STANDING + SEAL)
 }
 
 fn last_vote<'a>(records: impl IntoIterator<Item = &'a Record>) -> Option<Instance> {
@@ -136,8 +149,9 @@ impl DiskJournal {
             let records = || segment.entries.iter().flat_map(|entry| &entry.records);
             records().for_each(|record| standing.add(record));
             let last = last_vote(records());
+            let size = segment.position.size.unwrap_or(read.owner.label.segment);
             if number + 1 < after {
-                sealed.push_back((number, last));
+                sealed.push_back(Sealed { number, size, last });
             }
             // The last process may have ended while it wrote to one of the last two segments. All earlier segments are
             // complete.
@@ -146,7 +160,7 @@ impl DiskJournal {
             }
             let file = segment_name(number);
             let opened = folder.open(&file).map_err(at(&file))?;
-            let mut open = Open { file: opened, number, end: segment.end, last };
+            let mut open = Open { file: opened, number, size, end: segment.end, last };
             open.renew(segment).map_err(at(&file))?;
             // Every segment but the last must be sealed.
             if number + 1 < after && !segment.is_sealed() {
@@ -156,7 +170,7 @@ impl DiskJournal {
         }
         let Some(open) = now else { return Err(JournalError::Missing) };
         let ahead = Ahead { maker: folder.maker(), tried: false, late: 0, written: (0, 0) };
-        let (id, owner, size) =
+        let (id, owner, full_size) =
             (read.owner.label.id, read.owner.bytes.clone(), read.owner.label.segment);
         let (failed, syncs) = (false, 0);
         let mut journal = DiskJournal {
@@ -165,7 +179,7 @@ impl DiskJournal {
             id,
             joins: read.owner.label.joins,
             owner,
-            size,
+            full_size,
             open,
             sealed,
             standing,
@@ -206,9 +220,9 @@ impl DiskJournal {
             && self.sealed.iter().all(|segment| opened.sealed.contains(segment))
     }
 
-    /// The space that a segment has for the entries of one batch, in bytes.
-    fn room(&self) -> usize {
-        self.size.saturating_sub(segment::START + STANDING + SEAL)
+    /// The size of the segment that is prepared ahead.
+    fn next_size(&self) -> usize {
+        self.full_size.min(2 * self.open.size)
     }
 
     fn refuse_after_failure(&self) -> io::Result<()> {
@@ -217,7 +231,7 @@ impl DiskJournal {
 
     /// Encodes records as the payloads of entries.
     fn payloads(&self, records: &[Record]) -> Result<Vec<Payload>, EntryError> {
-        let most = segment::payload_within(self.room()).min(segment::MOST_PAYLOAD);
+        let most = segment::payload_within(room_in(self.full_size)).min(segment::MOST_PAYLOAD);
         if !self.buggify.has(Site::OneRecordPerEntry) {
             return segment::payloads(records, most);
         }
@@ -231,7 +245,7 @@ impl DiskJournal {
     /// Writes these records in one batch if a segment has enough space, and otherwise in several batches. All records
     /// are durable when the call returns.
     fn write(&mut self, mut records: &[Record], payloads: &[Payload]) -> io::Result<()> {
-        let room = self.room().min(self.buggify.limit(MAX_BATCH));
+        let room = room_in(self.full_size).min(self.buggify.limit(MAX_BATCH));
         let mut rest = payloads;
         while !rest.is_empty() {
             let mut space = 0;
@@ -251,15 +265,18 @@ impl DiskJournal {
     fn write_batch(&mut self, records: &[Record], payloads: &[Payload]) -> io::Result<()> {
         let space: usize = payloads.iter().map(Payload::space).sum();
         let (mut again, mut oldest) = (Vec::new(), FIRST);
-        if self.open.end + space + SEAL > self.size || self.open.end > self.buggify.limit(MAX_USED)
+        if self.open.end + space + SEAL > self.open.size
+            || self.open.end > self.buggify.limit(MAX_USED)
         {
             let standing = self.standing.records();
             // The members of several epochs may not fit beside this batch. Old segments then stay until the next one.
             let parts =
                 segment::payloads(&standing, segment::MOST_PAYLOAD).map_err(io::Error::other)?;
-            let fits =
-                parts.iter().map(Payload::space).sum::<usize>() + space <= self.room() + STANDING;
-            oldest = self.begin_segment(fits)?;
+            let with_standing = parts.iter().map(Payload::space).sum::<usize>() + space;
+            let fits_into = |size| with_standing <= room_in(size) + STANDING;
+            let size = if fits_into(self.next_size()) { self.next_size() } else { self.full_size };
+            let fits = fits_into(size);
+            oldest = self.begin_segment(size, fits)?;
             if oldest > FIRST && fits {
                 again = standing;
             }
@@ -293,20 +310,21 @@ impl DiskJournal {
     /// Starts the next segment, and then seals the open segment. Returns the number of the oldest segment that the
     /// journal still needs. That is the first segment with a vote that is not trimmed, or the new segment if there is
     /// no such vote.
-    fn begin_segment(&mut self, may_delete: bool) -> io::Result<u64> {
+    fn begin_segment(&mut self, size: usize, may_delete: bool) -> io::Result<u64> {
         let Open { number, last, .. } = self.open;
-        self.sealed.push_back((number, last));
+        self.sealed.push_back(Sealed { number, size: self.open.size, last });
         let (number, first) = (number + 1, self.next + 1);
         // Without a trim point, all votes are needed. A leader has neither, and needs only its last round.
         let trimmed = self.standing.trimmed();
         let stays = |last: Option<Instance>| !may_delete || last.is_some() && last >= trimmed;
-        let needed = self.sealed.iter().find(|(_, last)| stays(*last));
-        let oldest = needed.map_or(number, |(number, _)| *number);
-        let file = self.spare()?;
-        let position = Position { number, first, oldest };
+        let needed = self.sealed.iter().find(|segment| stays(segment.last));
+        let oldest = needed.map_or(number, |segment| segment.number);
+        let file = self.spare(size)?;
+        let position =
+            Position { number, first, oldest, size: (size < self.full_size).then_some(size) };
         let file = begin_segment(&mut *self.folder, file, &self.owner, position)?;
         self.open.seal(&self.owner, &mut self.next)?;
-        self.open = Open { file, number, end: segment::START, last: None };
+        self.open = Open { file, number, size, end: segment::START, last: None };
         (self.ahead.tried, self.ahead.written) = (false, (0, 0));
         Ok(oldest)
     }
@@ -314,25 +332,30 @@ impl DiskJournal {
     /// Deletes all segments before the segment `oldest`. All votes in the deleted segments are trimmed. The new segment
     /// contains durable copies of all records that are still needed, except votes.
     fn drop_before(&mut self, oldest: u64) -> io::Result<()> {
-        while let Some((number, _)) = self.sealed.pop_front_if(|(number, _)| *number < oldest) {
-            self.folder.remove(&segment_name(number))?;
+        while let Some(segment) = self.sealed.pop_front_if(|segment| segment.number < oldest) {
+            self.folder.remove(&segment_name(segment.number))?;
         }
         Ok(())
     }
 
-    /// Returns the file that was prepared for the next segment. If no file was prepared, a file is created now.
-    fn spare(&mut self) -> io::Result<Box<dyn Medium>> {
+    /// Returns the file that was prepared for the next segment. If none of this size was prepared, a file is created now.
+    fn spare(&mut self, size: usize) -> io::Result<Box<dyn Medium>> {
         match self.ahead.maker.finish(LONGEST_WAIT) {
+            Some(Made { file: Err(error), .. }) if error.kind() == io::ErrorKind::TimedOut => {
+                Err(error)
+            }
+            // Only a large batch needs more. It must not wait until so many zeros are written.
+            _ if size > self.next_size() => {
+                self.ahead.late += 1;
+                Filling::new(self.folder.make(SPARE)?, size).sparse().at_once()
+            }
             Some(Made { file: Ok(file), late }) => {
                 self.ahead.late += u64::from(late);
                 Ok(file)
             }
-            Some(Made { file: Err(error), .. }) if error.kind() == io::ErrorKind::TimedOut => {
-                Err(error)
-            }
             Some(Made { file: Err(_), .. }) | None => {
                 self.ahead.late += 1;
-                Filling::new(self.folder.make(SPARE)?, self.size).at_once()
+                Filling::new(self.folder.make(SPARE)?, size).at_once()
             }
         }
     }
@@ -340,7 +363,8 @@ impl DiskJournal {
     /// Starts to prepare the next segment if half of the open segment is full. Errors are only logged here, because an
     /// error does not matter until the segment is needed.
     fn begin_ahead(&mut self) {
-        if self.ahead.tried || self.open.end < self.size.min(self.buggify.limit(MAX_USED)) / 2 {
+        if self.ahead.tried || self.open.end < self.open.size.min(self.buggify.limit(MAX_USED)) / 2
+        {
             return;
         }
         self.ahead.tried = true;
@@ -348,7 +372,7 @@ impl DiskJournal {
             return;
         }
         let begun = self.folder.make(SPARE).and_then(|file| {
-            let filling = Filling::new(file, self.size).buggified(self.buggify);
+            let filling = Filling::new(file, self.next_size()).buggified(self.buggify);
             let (batches, bytes) = self.ahead.written;
             let has_large_batches = bytes > batches * self.buggify.limit(LARGE_BATCH);
             self.ahead.maker.begin(if has_large_batches { filling.sparse() } else { filling })
@@ -446,27 +470,27 @@ impl Journal for DiskJournal {
     }
 
     fn invariants(&self) -> Invariants {
-        let Open { number, end, .. } = self.open;
-        let (units, fits) =
-            (end % segment::ALIGN == 0, (segment::START..=self.size).contains(&end));
+        let Open { number, size, end, .. } = self.open;
+        let (units, fits) = (end % segment::ALIGN == 0, (segment::START..=size).contains(&end));
         holds(units && fits, "the end of the journal is not between the units of its segment")?;
         // Every segment but the last ends with a seal.
         let seals = number.checked_sub(FIRST).ok_or("the first segment is not reached")?;
         holds(self.next >= FIRST + seals, "there are fewer entries than seals")?;
-        let numbers = self.sealed.iter().map(|(number, _)| *number);
+        let numbers = self.sealed.iter().map(|segment| segment.number);
         let before = number.saturating_sub(self.sealed.len() as u64)..number;
         holds(
             self.failed || numbers.eq(before),
             "the sealed segments do not lead to the open one",
         )?;
-        let begins = self.ahead.tried || end < self.size / 2;
+        let begins = self.ahead.tried || end < size / 2;
         holds(self.failed || begins, "the next segment is not made ahead")
     }
 
     fn stats(&self) -> Option<JournalStats> {
+        let sealed: u64 = self.sealed.iter().map(|segment| segment.size as u64).sum();
         Some(JournalStats {
-            bytes: (self.sealed.len() + 1) as u64 * self.size as u64,
-            used: self.sealed.len() as u64 * self.size as u64 + self.open.end as u64,
+            bytes: sealed + self.open.size as u64,
+            used: sealed + self.open.end as u64,
             entries: self.entry_count(),
             syncs: self.syncs,
             late_segments: self.ahead.late,
@@ -475,8 +499,8 @@ impl Journal for DiskJournal {
     }
 }
 
-/// Creates an empty journal with this id for a member that has never run. The argument `segment` is the size of each
-/// segment in bytes. If the member already has a journal but has never run, the existing journal is kept.
+/// Creates an empty journal with this id for a member that has never run. Segments grow up to `segment`
+/// bytes. If the member already has a journal but has never run, the existing journal is kept.
 ///
 /// The label is written last, because a folder becomes a journal only with the label. If the process ends before the
 /// label is written, the next call starts from the beginning. A complete journal must be kept because other members may
@@ -512,8 +536,10 @@ fn create_as(
     }
     let label = LabelFile { joins, ..new_label(identity, segment, id)? };
     let first = segment_name(FIRST);
-    let file = folder.make(SPARE).and_then(|file| Filling::new(file, segment).at_once());
-    let position = Position { number: FIRST, first: FIRST, oldest: FIRST };
+    let size = segment::first_size(segment);
+    let file = folder.make(SPARE).and_then(|file| Filling::new(file, size).at_once());
+    let size = (size < segment).then_some(size);
+    let position = Position { number: FIRST, first: FIRST, oldest: FIRST, size };
     let made =
         file.and_then(|file| begin_segment(folder, file, label.encode().as_bytes(), position));
     made.map_err(at(&first))?;
@@ -591,7 +617,7 @@ pub struct Inspected {
     pub cluster: String,
     /// The identity of the cluster, which includes the members' names; `None` if the journal does not contain it.
     pub identity: Option<ClusterIdentity>,
-    /// The size of a segment, in bytes.
+    /// The size in bytes up to which segments grow.
     pub segment: usize,
     /// The number of bytes in use, in all segments together.
     pub used: usize,
@@ -667,7 +693,7 @@ fn read(folder: &dyn Folder, expected: Option<&Label>) -> Result<Read, JournalEr
         let before = next.saturating_sub(number);
         segment::version(&owner.bytes, &bytes, position)
             .map_err(|damage| damage.of(&file, before))?;
-        if bytes.len() != segment_size {
+        if segment::is_resized(&owner.bytes, &bytes, position, segment_size) {
             return Err(damaged(&file, bytes.len(), "it ends here, and segments keep their size"));
         }
         let segment = segment::scan(&owner.bytes, &bytes, position)
@@ -943,9 +969,9 @@ mod tests {
         };
         assert!(broken(|it| it.open.end += 1).contains("between the units"));
         assert!(broken(|it| it.open.end = 0).contains("between the units"));
-        assert!(broken(|it| it.open.end = 2 * it.size).contains("between the units"));
+        assert!(broken(|it| it.open.end = 2 * it.open.size).contains("between the units"));
         assert!(broken(|it| it.open.number = 0).contains("first segment"));
         assert!(broken(|it| it.open.number += 5).contains("seals"));
-        assert!(broken(|it| it.open.end = it.size / 2).contains("ahead"));
+        assert!(broken(|it| it.open.end = it.open.size / 2).contains("ahead"));
     }
 }

@@ -72,7 +72,7 @@ const VERSION: u32 = 3;
 pub(super) struct LabelFile {
     pub(super) cluster: Bound,
     pub(super) member: String,
-    /// The size of a segment, in bytes.
+    /// The [full size](super::segment) of a segment, in bytes.
     pub(super) segment: usize,
     pub(super) id: JournalId,
     /// True unless this is the first journal of a founder.
@@ -204,7 +204,7 @@ fn open_seal(bytes: &[u8]) -> Option<&str> {
     (seal(sealed) == text).then_some(sealed)
 }
 
-/// Creates the label for a new journal, whose segments have this size in bytes.
+/// Creates the label for a new journal, whose segments have this full size in bytes.
 pub(super) fn new_label(
     identity: &Label,
     segment: usize,
@@ -541,8 +541,10 @@ mod tests {
         let label =
             LabelFile { cluster, member, segment: 4096, id: JournalId(5), joins: false }.encode();
         assert!(label.contains("synod journal 1\ncluster test (kv, lease 7)\n"), "{label}");
-        let mut bytes =
-            segment::head(label.as_bytes(), Position { number: 1, first: 1, oldest: 1 });
+        let mut bytes = segment::head(
+            label.as_bytes(),
+            Position { number: 1, first: 1, oldest: 1, size: None },
+        );
         bytes.resize(4096, 0);
         fs::write(path.join("journal-00000001"), bytes).unwrap();
         fs::write(path.join(IDENTITY), label).unwrap();

@@ -2,16 +2,18 @@
 //!
 //! # Segments
 //!
-//! All segments have the same size, and read as zeros before anything is written to them.
+//! A segment keeps its size, and reads as zeros before anything is written to it. The first segment is small, and each
+//! further one is twice as large, up to the **full size** in the journal's label.
 //!
 //! ```text
 //! segment = "synj", version (u32), number (u64), sequence of its first entry (u64),
-//!           number of the oldest segment needed when this segment was created (u64), zeros,
+//!           number of the oldest segment needed when this segment was created (u64), size (u64), zeros,
 //!           and at byte 508 the CRC-32 of the journal's label and bytes 0 to 507; then entries
 //! ```
 //!
 //! In version 1 of the format, all segments are needed, and the field for the oldest needed segment is zero. In version
 //! 2, the field counts once the segment has an entry, because the first batch repeats what is needed of older segments.
+//! Version 3 is for a segment below the full size. In the others, the field for the size is zero.
 //!
 //! Once the next segment exists, a full segment is **sealed** by an entry without records, so a reader notices if the
 //! last segment is lost.
@@ -54,11 +56,16 @@ pub(super) const SEAL: usize = entry_space(1);
 /// [`Standing`](synod_paxos::Standing).
 pub(super) const STANDING: usize = entry_space(codec::LENGTH + 64);
 
-/// The default size of a segment, in bytes. When a member starts, it reads all segments that are not trimmed.
+/// The default full size of a segment, in bytes. When a member starts, it reads all segments that are not trimmed.
 pub const SEGMENT: usize = 16 << 20;
 
 /// The minimum size of a segment, in bytes. Any record without a large command fits into it.
 pub const SMALLEST_SEGMENT: usize = segment_for(0);
+
+/// Returns the size of the first segment of a journal whose segments have this full size.
+pub fn first_size(full_size: usize) -> usize {
+    (full_size / 16).max(SMALLEST_SEGMENT)
+}
 
 /// Returns the size of the smallest segment that holds a command of this size.
 pub const fn segment_for(command: usize) -> usize {
@@ -77,7 +84,7 @@ const _: () = {
 
 const MAGIC: &[u8; 4] = b"synj";
 /// The newest version of the segment format.
-pub(crate) const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 3;
 
 /// The contents of a segment, as a reader found them.
 #[derive(Debug, PartialEq, Eq)]
@@ -132,6 +139,8 @@ pub(super) struct Position {
     pub(super) first: u64,
     /// The number of the oldest segment that the journal still needed when this segment was created.
     pub(super) oldest: u64,
+    /// The size in bytes, if that is less than the full size.
+    pub(super) size: Option<usize>,
 }
 
 impl Position {
@@ -140,7 +149,8 @@ impl Position {
     pub(super) fn claimed(number: u64, bytes: &[u8]) -> Self {
         let word = |at: usize| bytes.get(at..)?.first_chunk().copied().map(u64::from_le_bytes);
         let (first, oldest) = (word(16).unwrap_or_default(), word(24).unwrap_or_default());
-        Position { number, first, oldest: oldest.max(FIRST) }
+        let size = word(32).and_then(|size| usize::try_from(size).ok()).filter(|size| *size > 0);
+        Position { number, first, oldest: oldest.max(FIRST), size }
     }
 }
 
@@ -150,15 +160,20 @@ pub(crate) fn oldest_needed(bytes: &[u8]) -> u64 {
 }
 
 /// Creates the first bytes of a segment, up to the offset [`START`].
-pub(super) fn head(owner: &[u8], Position { number, first, oldest }: Position) -> Vec<u8> {
+pub(super) fn head(owner: &[u8], Position { number, first, oldest, size }: Position) -> Vec<u8> {
     let mut head = Vec::with_capacity(START);
     // A stored head is compared with these bytes, so each position has one version.
-    let (version, oldest) = if oldest > FIRST { (VERSION, oldest) } else { (1, 0) };
+    let (version, oldest): (u32, _) = match size {
+        Some(_) => (3, oldest),
+        None if oldest > FIRST => (2, oldest),
+        None => (1, 0),
+    };
     head.extend_from_slice(MAGIC);
     head.extend_from_slice(&version.to_le_bytes());
     head.extend_from_slice(&number.to_le_bytes());
     head.extend_from_slice(&first.to_le_bytes());
     head.extend_from_slice(&oldest.to_le_bytes());
+    head.extend_from_slice(&(size.unwrap_or(0) as u64).to_le_bytes());
     head.resize(START - 4, 0);
     let checksum = crc(&[owner, &head]);
     head.extend_from_slice(&checksum.to_le_bytes());
@@ -178,6 +193,12 @@ pub(super) fn version(owner: &[u8], bytes: &[u8], position: Position) -> Result<
         return Ok(());
     }
     Err(Damage { at: MAGIC.len(), why: Why::Newer(version), sound: 0 })
+}
+
+/// Returns true if a segment is shorter or longer than it was made. A damaged head does not tell that size.
+pub(super) fn is_resized(owner: &[u8], bytes: &[u8], position: Position, full_size: usize) -> bool {
+    let has_other_size = bytes.len() != position.size.unwrap_or(full_size);
+    bytes.len() < START || (has_other_size && bytes.starts_with(&head(owner, position)))
 }
 
 /// The number of bytes in a segment before the zeros at its end. Most of a segment consists of zeros, so this function
