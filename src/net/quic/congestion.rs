@@ -37,6 +37,8 @@ struct Burst {
     limit: u64,
     /// The most bytes that this flight has had in flight; zero between flights.
     peak: u64,
+    /// True if this flight has lost a packet.
+    has_lost: bool,
     /// The longest time that one of its packets has spent in queues.
     queued: Duration,
     /// The shortest round trip since the last flight. quinn's own minimum never rises, although routes change.
@@ -45,7 +47,13 @@ struct Burst {
 
 impl Default for Burst {
     fn default() -> Self {
-        Burst { limit: u64::MAX, peak: 0, queued: Duration::ZERO, round_trip: Duration::MAX }
+        Burst {
+            limit: u64::MAX,
+            peak: 0,
+            has_lost: false,
+            queued: Duration::ZERO,
+            round_trip: Duration::MAX,
+        }
     }
 }
 
@@ -65,7 +73,9 @@ impl Burst {
     fn end_flight(&mut self, initial_window: u64) {
         let tolerated = self.round_trip.saturating_add(BURST_DELAY);
         let factor = tolerated.div_duration_f64(self.queued.max(Duration::from_micros(1)));
-        let limit = ((self.peak as f64 * factor) as u64).max(initial_window);
+        // A loss is noticed a round trip late. By then the bytes in flight may be twice what the queue holds.
+        let carried = if self.has_lost { self.peak / 2 } else { self.peak };
+        let limit = ((carried as f64 * factor) as u64).max(initial_window);
         *self = Burst { limit, ..Burst::default() };
     }
 }
@@ -109,6 +119,7 @@ impl Controller for Congestion {
     }
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost: u64) {
+        self.burst.has_lost |= self.burst.peak > 0;
         self.cubic.on_congestion_event(now, sent, is_persistent, lost);
     }
 
@@ -153,5 +164,7 @@ mod tests {
         assert_eq!(limit_after(burst, [2, 86]), 50_000);
         assert_eq!(limit_after(burst, [2, 2000]), 12_000);
         assert_eq!(limit_after(burst, [80, 95]), 800_000);
+        burst.has_lost = true;
+        assert_eq!(limit_after(burst, [2, 86]), 25_000);
     }
 }
