@@ -218,7 +218,7 @@ fn member(text: &mut String, number: u16, leader: &str, acceptor: &str) {
 }
 
 /// The lines under `[timing]` with which a primary outlasts a second in which it, or a quorum, stands still. Heartbeats
-/// stay frequent, because followers learn of commands with them.
+/// stay frequent after a write, because followers learn of commands with them.
 pub const TOLERANT_TIMING: &str = "heartbeat = 30\nelection = 1000\nresend = 100\nretry = 50\n";
 
 /// The optional settings of the configuration file, with their defaults.

@@ -14,6 +14,8 @@ pub enum Heard {
     Heartbeat(Instance),
     /// The primary asks this leader to take over.
     Handover,
+    /// A peer asks for a part of the log.
+    CatchUp,
     /// Another leader has answered a read.
     ReadIndex,
     /// A client asks for a session.
@@ -28,6 +30,7 @@ impl Heard {
         match message.parts().1 {
             Message::Heartbeat { chosen, .. } => Heard::Heartbeat(*chosen),
             Message::Handover { .. } => Heard::Handover,
+            Message::CatchUp { .. } => Heard::CatchUp,
             Message::Reply { .. } => Heard::ReadIndex,
             Message::Open { .. } => Heard::Open,
             Message::Request(request) => Heard::Request(request.id),
@@ -59,6 +62,8 @@ pub enum Said {
     Proposals(Range<Instance>),
     /// A leader asks whether its ballot is the highest.
     Poll,
+    /// An acceptor answers that it is.
+    Confirmation,
     Votes(Ballot),
     Other,
 }
@@ -80,6 +85,7 @@ impl Said {
             Message::Heartbeat { ballot, .. } => Said::Heartbeat(*ballot),
             Message::Accept(batch) => Said::Proposals(batch.instances()),
             Message::Confirm { .. } => Said::Poll,
+            Message::Confirmed { .. } => Said::Confirmation,
             Message::Accepted(batch) => Said::Votes(batch.ballot),
             _ => Said::Other,
         };

@@ -201,15 +201,16 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let incarnation = membership.admission.as_ref().map_or(0, Admission::incarnation);
         let mut outbound = Outbound::new(journal, transport, links, incarnation, view);
         let network = outbound.network(view.now);
+        let election = core.actor.election_timeout();
         let mut host = Host {
             inbound: Inbound::default(),
             role,
             membership,
             peers: Peers::new(shared, view.state),
-            liveness: Liveness::new(core.actor.heartbeat_interval(), view),
+            liveness: Liveness::new(core.actor.heartbeat_interval(), election, view),
             outbox: Outbox { counters, ..Outbox::default() },
             outbound,
-            telemetry: Telemetry::new(core.actor.election_timeout(), network, view),
+            telemetry: Telemetry::new(election, network, view),
             reporter,
             published: None,
             bell,
@@ -436,7 +437,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let out = &mut self.outbox;
         match &mut self.role {
             RoleServices::Leader(leader) => leader.route(&self.peers, view, out),
-            RoleServices::Acceptor(acceptor) => acceptor.route(view, out),
+            RoleServices::Acceptor(acceptor) => {
+                acceptor.route(self.core.actor.election_timeout(), view, out)
+            }
         }
         self.liveness.silence.on_sending(&out.messages, view);
         self.telemetry.on_sending(&out.messages, view);
@@ -479,8 +482,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let view = self.core.view();
         let leader = self.role.leader();
         let is_far_behind = || leader.is_some_and(|leader| leader.backlog.is_far_behind(view));
+        let is_due_within =
+            |time| leader.is_some_and(|leader| leader.submitter.is_due_within(time, view));
         let way_to = |to| self.outbound.way_to(to);
-        self.liveness.set_timers(way_to, is_far_behind, view, &mut self.outbox);
+        self.liveness.set_timers(way_to, is_far_behind, is_due_within, view, &mut self.outbox);
     }
 
     /// Switches to `membership`, if one is given. The host's members change nowhere else.

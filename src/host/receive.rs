@@ -8,6 +8,7 @@ use synod_paxos::{CommandRef, Message};
 use super::Host;
 use super::actor::HostedActor;
 use super::clients::{Sender, within_quota};
+use super::events::Heard;
 use super::inbound::{Arrival, Content};
 use super::outbox::{Input, Origin};
 use super::stop::Stop;
@@ -172,6 +173,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             _ if !self.core.admits(src, &message) => return self.outbox.reject(from, &message),
             (Some(leader), _) => leader.relays.hear(src, &message, view),
             (None, _) => {}
+        }
+        // A peer repeats such a request at each heartbeat, and only then.
+        if Heard::of(&message) == Heard::CatchUp {
+            self.liveness.quiet.interrupt(view.now);
         }
         if self.peers.hear(src, &mut message, view) {
             self.step(Input::Message(src, message));

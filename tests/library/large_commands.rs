@@ -8,6 +8,7 @@ use synod_paxos::{Answer, Instance};
 
 use super::script::{MILLI, NO_SNAPSHOTS, SECOND, Script, scenario, three_with};
 use crate::fixtures::machines::Sizes;
+use crate::membership::party::RoleKind;
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::client::Pace;
 use crate::model::simulation::cluster::settings::{Settings, Uplink};
@@ -132,6 +133,11 @@ fn a_candidate_waits_for_a_large_vote_and_so_do_its_rivals() {
     cluster.kill(0);
     let round = |cluster: &Script| (1..3).map(|member| cluster.leader(member).round()).max();
     let (began, before) = (cluster.now(), cluster.leader(1).seen().round);
+    // The leader beside the vote would get it in memory, so the other one must campaign first.
+    let beside = (1..3).find(|member| cluster.acceptor(*member).bytes() > SIZE).unwrap();
+    cluster.narrow_link(beside, RoleKind::Leader, 0);
+    cluster.until(|cluster| cluster.leaders().any(|leader| leader.stance().ballot().is_some()));
+    cluster.narrow.clear();
     cluster.primary();
     assert!(cluster.now() > began + 3 * SECOND);
     assert!(round(&cluster) <= Some(before + 2), "{:?} after {before}", round(&cluster));

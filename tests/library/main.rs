@@ -33,6 +33,7 @@ mod messages;
 mod overload;
 mod peers;
 mod primary;
+mod quiet;
 mod recording;
 mod recovery;
 mod references;

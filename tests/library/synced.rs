@@ -193,6 +193,8 @@ fn a_later_generation_with_fewer_commands_does_not_replace_the_machine() {
     let earlier = TemporaryTree::create(&std::env::temp_dir()).unwrap();
     copy_folder(&first, earlier.root()).unwrap();
     put(&mut cluster, 10);
+    // A checkpoint that is still being written could outlast the kill.
+    cluster.pass(2 * SECOND);
     let kept = cluster.leader(2).snapshots().kept_until();
     cluster.kill(2);
     let later = format!("{}0", first.display());

@@ -47,7 +47,7 @@ pub struct PeerOptions {
         default_value = "etcd-cluster"
     )]
     pub initial_cluster_token: String,
-    /// The longest time between two heartbeats. They are never more than 30 ms apart, because followers learn with them
+    /// The time between two heartbeats after a write. It is at most 30 ms, because followers learn with them
     #[arg(long, value_name = "MS", env = "ETCD_HEARTBEAT_INTERVAL", default_value_t = 100)]
     #[arg(value_parser = milliseconds)]
     pub heartbeat_interval: u64,

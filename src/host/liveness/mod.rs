@@ -5,6 +5,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | [`timers`], [`timeouts`] | the running timers, and how long they run |
+//! | [`quiet`] | fewer heartbeats while nothing is written |
 //! | [`disk_latency`] | how long the disks of this member and of the acceptors take |
 //! | [`time_slice`] | how long the state machine may work in one turn |
 //! | [`keep_alive`] | speaks for a role whose turn is held up |
@@ -15,6 +16,7 @@ pub mod disk_latency;
 pub mod handover;
 pub mod keep_alive;
 pub mod packet_loss;
+pub mod quiet;
 pub mod reachability;
 pub mod silence;
 pub mod time_slice;
@@ -29,6 +31,7 @@ use synod_paxos::{Invariants, Timer};
 use self::disk_latency::DiskLatency;
 use self::keep_alive::{KeepAlive, Signs};
 use self::packet_loss::PacketLoss;
+use self::quiet::Quiet;
 use self::reachability::Reachability;
 use self::silence::Silence;
 use self::timeouts::{Timeouts, Way};
@@ -41,6 +44,7 @@ use crate::env::earlier;
 pub struct Liveness {
     timers: Timers,
     timeouts: Timeouts,
+    pub quiet: Quiet,
     pub disks: DiskLatency,
     pub signs: Signs,
     pub silence: Silence,
@@ -49,10 +53,11 @@ pub struct Liveness {
 }
 
 impl Liveness {
-    pub fn new(heartbeat: Option<Duration>, view: View<'_>) -> Self {
+    pub fn new(heartbeat: Option<Duration>, election: Option<Duration>, view: View<'_>) -> Self {
         Liveness {
             timers: Timers::default(),
             timeouts: Timeouts::new(heartbeat),
+            quiet: Quiet::new(heartbeat, election, view),
             disks: DiskLatency::default(),
             signs: Signs::default(),
             silence: Silence::new(view.membership()),
@@ -75,10 +80,12 @@ impl Liveness {
     }
 
     /// Sets the timers that the outbox asks for, and fits all of them to the present disks and network.
+    /// `is_due_within` tells whether the primary will submit a command of its own in so much time.
     pub fn set_timers(
         &mut self,
         way_to: impl Fn(Id) -> Way,
         is_far_behind: impl FnOnce() -> bool,
+        is_due_within: impl FnOnce(Duration) -> bool,
         view: View<'_>,
         out: &mut Outbox,
     ) {
@@ -87,7 +94,16 @@ impl Liveness {
         if let Some(TimerOrder::Set(_)) = out.timers.get(&Timer::Election) {
             self.timeouts.on_election_timer(is_far_behind(), view);
         }
-        let duration = |timer, asked: &_| self.timeouts.duration(timer, asked, &self.disks, view);
+        self.quiet.follow_log(view);
+        if let Some(TimerOrder::Set(_)) = out.timers.get(&Timer::Heartbeat) {
+            // An acceptor counts as silent only after several questions.
+            let has_work = |time| self.silence.is_any_late(time, view.now) || is_due_within(time);
+            self.quiet.on_heartbeat(has_work, view.now);
+        }
+        let duration = |timer, asked: &_, began| {
+            let usual = self.timeouts.duration(timer, asked, &self.disks, view);
+            usual.max(self.quiet.min_duration(timer, began, view))
+        };
         self.timers.update(&mut out.timers, duration, view);
     }
 

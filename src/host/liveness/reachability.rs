@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use crate::host::view::View;
 use crate::membership::party::Party;
 
-/// Each peer reports once a second.
-const MAX_AGE: Duration = Duration::from_secs(3);
+/// Each peer reports every three seconds, and one report may be lost.
+const MAX_AGE: Duration = Duration::from_secs(7);
 
 /// What each role of the other members has last said, and when.
 #[derive(Debug, Default)]

@@ -165,6 +165,11 @@ impl Silence {
         self.acceptors.iter().filter(move |acceptor| acceptor.owes_since.is_some_and(owed_then))
     }
 
+    /// Returns true if an acceptor has owed a message for longer than `time`, and does not count as silent yet.
+    pub fn is_any_late(&self, time: Duration, now: Instant) -> bool {
+        self.acceptors.iter().any(|acceptor| !acceptor.is_silent && acceptor.owes_for(now) > time)
+    }
+
     pub fn acceptor_count(&self) -> usize {
         self.acceptors.len()
     }

@@ -28,7 +28,7 @@ impl Timers {
     pub fn update(
         &mut self,
         orders: &mut BTreeMap<Timer, TimerOrder>,
-        duration: impl Fn(Timer, &Asked) -> Duration,
+        duration: impl Fn(Timer, &Asked, Instant) -> Duration,
         view: View<'_>,
     ) {
         let begin = |range, fraction| Running {
@@ -50,7 +50,7 @@ impl Timers {
             }
         }
         for (timer, running) in &mut self.running {
-            running.ends = running.began + duration(*timer, &running.asked);
+            running.ends = running.began + duration(*timer, &running.asked, running.began);
         }
         self.deadline = self.ends().min();
     }

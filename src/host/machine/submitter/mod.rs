@@ -239,6 +239,15 @@ impl Submitter {
         self.tick_for_leases(view, out);
     }
 
+    /// Returns true if keys have timers, or if the state machine wants a command within this time. No deadline announces
+    /// either: the primary looks in each turn.
+    pub fn is_due_within(&self, time: Duration, view: View<'_>) -> bool {
+        let Some(leader) = view.leader() else { return false };
+        let then = (self.time(view) + time).as_millis() as u64;
+        self.timer_clock.millis(view.now).is_some()
+            || !leader.executor().machine().due(then, 1).is_empty()
+    }
+
     /// Returns the commands that this leader must propose first if it wins the election campaign that it has just
     /// begun. Returns `None` if no new campaign has begun.
     ///

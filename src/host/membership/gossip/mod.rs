@@ -20,7 +20,7 @@
 //! In each round, a role sends a gossip message to every peer that is not known to have its membership version. Rounds
 //! are frequent after a change, and slow down to one per second.
 //!
-//! Each round also goes to some further peers, round-robin, even if they seem up to date. This is how a member finds out
+//! Every third round also goes to some further peers, round-robin, even if they seem up to date. This is how a member finds out
 //! that it was removed while it was away: nobody knows its address any more, but its own messages are still answered. It
 //! also keeps the connections open that only this role can dial.
 //!
@@ -60,8 +60,11 @@ const MIN_INTERVAL: Duration = Duration::from_millis(25);
 /// The longest interval between rounds of gossip.
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The number of peers that get gossip in a round although they seem up to date.
-const PEERS_PER_ROUND: usize = 8;
+/// Peers that seem up to date get gossip once in so many rounds, unless the last change is recent. Their connections would
+/// count as idle after eight.
+const ROUNDS_PER_REMINDER: usize = 3;
+/// The number of such peers in one round.
+const PEERS_PER_REMINDER: usize = 24;
 
 /// A role that is not in the membership yet logs a hint for the operator once in this many rounds of gossip.
 const ROUNDS_PER_HINT: usize = 10;
@@ -340,16 +343,28 @@ impl Gossip {
     /// support.
     fn send_round(&self, view: View<'_>, out: &mut Outbox) {
         let peers = self.peers(view);
-        let first = self.rounds * PEERS_PER_ROUND % peers.len().max(1);
+        let first = self.rounds / ROUNDS_PER_REMINDER * PEERS_PER_REMINDER % peers.len().max(1);
         let in_turn: Vec<Party> =
-            peers.iter().copied().cycle().skip(first).take(PEERS_PER_ROUND).collect();
+            peers.iter().copied().cycle().skip(first).take(PEERS_PER_REMINDER).collect();
+        // A role that is no member gets no rounds of the others.
+        let needs_answers = self.interval < MAX_INTERVAL || view.me.since.is_none();
+        let is_reminder_due = needs_answers || self.rounds.is_multiple_of(ROUNDS_PER_REMINDER);
         let asks_all = may_upgrade(view);
-        let due = peers
-            .iter()
-            .copied()
-            .filter(|peer| asks_all || in_turn.contains(peer) || self.may_be_behind(*peer, view));
-        for to in due.chain(self.seeds.iter().copied()).filter_map(Party::id) {
-            out.send(to, Parcel::Gossip(GossipMessage { asks: true, ..self.own_message(view) }));
+        let mut send = |to: Party, asks| {
+            if let Some(to) = to.id() {
+                out.send(to, Parcel::Gossip(GossipMessage { asks, ..self.own_message(view) }));
+            }
+        };
+        for peer in peers {
+            if asks_all || self.may_be_behind(peer, view) {
+                send(peer, true);
+            } else if is_reminder_due && in_turn.contains(&peer) {
+                // The peer answers unasked if it knows another membership.
+                send(peer, needs_answers);
+            }
+        }
+        for seed in &self.seeds {
+            send(*seed, true);
         }
     }
 
