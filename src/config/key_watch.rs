@@ -18,7 +18,8 @@ use crate::membership::identity::ClusterId;
 use crate::wire::certificates::Certificates;
 use crate::wire::keys::{Access, Key, Keyring, Keys};
 
-const EVERY: Duration = Duration::from_millis(250);
+/// The manual promises that a new file counts within a second.
+const EVERY: Duration = Duration::from_millis(750);
 
 /// The file in a data directory that says that the member has had keys, and must not start without them.
 const HAD_KEYS: &str = "had-keys";

@@ -198,8 +198,10 @@ impl<A: HostedActor> Core<A> {
             machine.knows(machine.active())?;
             if let Some(machine) = OnDisk::of(machine) {
                 // No reply may be sent before the state machine has stored the commands that it has applied.
-                self.keep_alive.begin_work(self.now);
-                machine.finish_batch();
+                if machine.is_in_batch() {
+                    self.keep_alive.begin_work(self.now);
+                    machine.finish_batch();
+                }
                 self.keep_alive.end_work();
                 if let Some(error) = machine.failure() {
                     return Err(Stop::Machine(error.to_owned()));

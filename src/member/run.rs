@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded, select};
 use synod_paxos::State;
 use synod_paxos::limits::MAX_DATAGRAM;
 
@@ -20,7 +20,7 @@ use crate::env::threads::Native;
 use crate::host::Host;
 use crate::host::actor::HostedActor;
 use crate::host::error::{HostError, copy_io_error};
-use crate::host::liveness::keep_alive::KeepAlive;
+use crate::host::liveness::keep_alive::{KeepAlive, MIN_BUSY};
 use crate::host::membership::admission::Admission;
 use crate::host::prepared::Prepared;
 use crate::host::stop::Stop;
@@ -175,12 +175,27 @@ impl Speaker {
     fn start(self, interval: Duration) -> io::Result<RunningSpeaker> {
         let (runs, ended) = bounded(0);
         let body = move || {
-            while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-                self.speak();
+            loop {
+                select! {
+                    recv(ended) -> _ => return,
+                    recv(self.keep_alive.work_begun()) -> _ => self.watch_work(interval, &ended),
+                }
             }
         };
         let thread = thread::Builder::new().name("synod-keep-alive".to_owned()).spawn(body)?;
         Ok(RunningSpeaker(Some((runs, thread))))
+    }
+
+    /// Speaks for the role whenever that is due, until it has no more work, or has ended.
+    fn watch_work(&self, interval: Duration, ended: &Receiver<()>) {
+        let mut pause = interval.min(MIN_BUSY);
+        while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+            self.speak();
+            if !self.keep_alive.has_work() {
+                return;
+            }
+            pause = interval;
+        }
     }
 
     fn speak(&self) {

@@ -23,9 +23,9 @@ pub(super) fn start(member: &str, roles: &[RunningRole]) -> io::Result<()> {
         watched.push((name, running.ended().clone(), running.probe().reading, Watch::default()));
     }
     let mut check = move || {
-        let share = INTERVAL / watched.len().try_into().unwrap_or(1).max(1);
+        let mut pause = INTERVAL;
         for (role, ended, reading, watch) in &mut watched {
-            if ended.recv_timeout(share) != Err(RecvTimeoutError::Timeout) {
+            if ended.recv_timeout(std::mem::take(&mut pause)) != Err(RecvTimeoutError::Timeout) {
                 return false;
             }
             let reading = reading.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,7 +1,7 @@
 //! Sends messages on behalf of a role whose thread is blocked, so that its peers can tell a slow role from a dead one.
 //!
 //! A leader is held up by a long command of its state machine. An acceptor is held up by a slow disk. Another thread calls [`KeepAlive::repeat`] at a fixed
-//! interval during that time, which sends the role's last **signs of life** again:
+//! interval during that time, and sleeps while the role has no such work. The call sends the role's last **signs of life** again:
 //!
 //! | role | sign of life | what would happen without it |
 //! | --- | --- | --- |
@@ -24,6 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use crossbeam_channel::{Receiver, Sender, bounded};
 use stateright::actor::Id;
 use synod_paxos::{Ballot, Invariants, holds};
 
@@ -45,7 +46,7 @@ use crate::wire::{Framed, Header, Kind, encode_one, open};
 pub const MAX_BUSY: Duration = Duration::from_secs(10);
 
 /// Work that is shorter than this needs no keep-alive, because the role soon sends its own messages again.
-const MIN_BUSY: Duration = SLICE.saturating_mul(2);
+pub const MIN_BUSY: Duration = SLICE.saturating_mul(2);
 
 /// A leader's keep-alive runs once per heartbeat interval, but at least this often. That bounds how long `synod status`
 /// waits for an answer.
@@ -58,14 +59,28 @@ const ACCEPTOR_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of status requests answered per interval. A flood of requests must not delay the signs of life.
 const MAX_ANSWERS: usize = 64;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct KeepAlive {
     /// When the role first began work that could hold it up. `busy_since` counts from this time.
     origin: OnceLock<Instant>,
     /// When the current work began, in nanoseconds since the origin, plus one; 0 if the role is not held up.
     busy_since: AtomicU64,
+    /// Holds a token if work has begun since the other thread last took one.
+    work_begun: (Sender<()>, Receiver<()>),
     is_stopping: AtomicBool,
     published: Mutex<Published>,
+}
+
+impl Default for KeepAlive {
+    fn default() -> Self {
+        KeepAlive {
+            origin: OnceLock::new(),
+            busy_since: AtomicU64::new(0),
+            work_begun: bounded(1),
+            is_stopping: AtomicBool::new(false),
+            published: Mutex::default(),
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -95,6 +110,8 @@ impl KeepAlive {
         let origin = *self.origin.get_or_init(|| now);
         let nanos = now.saturating_duration_since(origin).as_nanos() as u64;
         self.busy_since.store(nanos + 1, Relaxed);
+        // If the channel is full, the other thread looks anyway.
+        let _ = self.work_begun.0.try_send(());
     }
 
     pub fn end_work(&self) {
@@ -118,6 +135,16 @@ impl KeepAlive {
             Party::Leader(_) => heartbeat.unwrap_or(Duration::MAX).min(MAX_LEADER_INTERVAL),
             Party::Acceptor(_) | Party::Client => ACCEPTOR_INTERVAL,
         }
+    }
+
+    /// Returns the channel on which the other thread waits while it [has nothing to watch](Self::has_work).
+    pub fn work_begun(&self) -> &Receiver<()> {
+        &self.work_begun.1
+    }
+
+    /// Returns true if the role is at work that may hold it up, or has begun some since the last call.
+    pub fn has_work(&self) -> bool {
+        self.work_begun().try_recv().is_ok() || self.busy_since.load(Relaxed) != 0
     }
 
     /// Tells the role to begin no more work for its state machine.

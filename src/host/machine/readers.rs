@@ -46,7 +46,7 @@ const SWEEP_SLACK: Limit = Limit::new(1024, Site::HastyReaders, 1);
 
 /// The primary announces commits at once only to followers that have lately sent it a read request. So a follower whose
 /// application reads its state directly sends such a request at least this often.
-const REMINDER_INTERVAL: Duration = Duration::from_millis(500);
+const REMINDER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How recent the state machine must be when the application reads it.
 #[derive(Clone, Copy, Debug)]

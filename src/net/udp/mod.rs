@@ -41,7 +41,7 @@ const MEMBER_SEND_BUFFER: usize = 1024 * 1024;
 
 /// While a thread waits for a datagram, it checks at this interval whether it must stop, so the thread stops even if
 /// its wake-up is lost.
-pub(crate) const TIMEOUT: Duration = Duration::from_millis(250);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// While some address [floods](super::floods) the socket, a waiting thread looks for its datagrams at this interval.
 const LANE_TIMEOUT: Duration = Duration::from_millis(1);

@@ -259,9 +259,13 @@ impl OnDisk {
 
     /// Lets the machine store the commands that it has applied. See [`failure`](Self::failure) for the result.
     pub fn finish_batch(&self) {
-        if matches!(self.live.get(), Some(Ok(live)) if live.is_in_batch.load(Relaxed)) {
+        if self.is_in_batch() {
             let _ = self.call(|_| Ok(()));
         }
+    }
+
+    pub(crate) fn is_in_batch(&self) -> bool {
+        matches!(self.live.get(), Some(Ok(live)) if live.is_in_batch.load(Relaxed))
     }
 
     /// Calls any function but `apply`, after the end of the current batch.
