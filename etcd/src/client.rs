@@ -11,6 +11,7 @@ use hyper::http::uri::{Authority, Scheme};
 use hyper::{HeaderMap, Request, Uri};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 
 use crate::api::framing::{Decoder, Format};
@@ -28,6 +29,8 @@ pub struct Client {
     scheme: Scheme,
     authority: Authority,
     sender: SendRequest<Bytes>,
+    /// Its other end lives as long as the connection.
+    connection: watch::Receiver<()>,
     /// The headers that are sent with each call.
     pub metadata: HeaderMap,
     unsent_calls: Arc<AtomicUsize>,
@@ -73,25 +76,35 @@ fn check_status(headers: &HeaderMap) -> Result<()> {
 
 async fn handshake(
     socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-) -> Result<SendRequest<Bytes>, h2::Error> {
+) -> Result<(SendRequest<Bytes>, watch::Receiver<()>), h2::Error> {
     let (sender, connection) = Builder::new()
         .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(WINDOW)
         .enable_push(false)
         .handshake(socket)
         .await?;
-    tokio::spawn(connection);
-    Ok(sender)
+    let (is_open, watcher) = watch::channel(());
+    tokio::spawn(async move {
+        // Calls report the error.
+        let _ = connection.await;
+        drop(is_open);
+    });
+    Ok((sender, watcher))
 }
 
 impl Client {
+    /// Waits until the connection has ended.
+    pub async fn closed(&mut self) {
+        let _ = self.connection.changed().await;
+    }
+
     pub async fn connect(url: &Url, tls: Option<TlsConnector>) -> Result<Self, Error> {
         let socket = TcpStream::connect((url.bare_host(), url.port)).await?;
         socket.set_nodelay(true)?;
         // Otherwise megabytes of requests would wait in the kernel, and count as sent.
         #[cfg(target_os = "linux")]
         let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(128 << 10);
-        let sender = match tls {
+        let (sender, connection) = match tls {
             Some(tls) => {
                 let secured = tls.connect(url.bare_host().to_owned().try_into()?, socket).await;
                 let explain = |why| tls::explain(&why).unwrap_or_else(|| why.to_string());
@@ -103,6 +116,7 @@ impl Client {
             scheme: if url.is_tls { Scheme::HTTPS } else { Scheme::HTTP },
             authority: format!("{}:{}", url.host, url.port).parse()?,
             sender,
+            connection,
             metadata: HeaderMap::new(),
             unsent_calls: Arc::default(),
         })

@@ -1,23 +1,16 @@
 //! Reports to the member when the store refuses writes or soon will. Such a report is a **finding**, and shows in the
 //! log, in `status` and in the alerts.
 
-use std::time::Duration;
-
 use synod::{HealthState, Reporter};
-use tokio::time::interval;
 
 use super::Front;
 use crate::metrics::StoreFigures;
 use crate::store::Store;
 
-const INTERVAL: Duration = Duration::from_millis(250);
-
 impl Front {
     /// Keeps the member's findings and metrics up to date with its store.
     pub(super) async fn report_health(&self) {
-        let mut interval = interval(INTERVAL);
         loop {
-            interval.tick().await;
             if let Ok(store) = self.local().await {
                 self.metrics.set_store(StoreFigures {
                     bytes: store.size(),
@@ -28,6 +21,7 @@ impl Front {
                 });
                 report(&store, self.limits.quota(), &self.reporter);
             }
+            self.next_chores().await;
         }
     }
 }

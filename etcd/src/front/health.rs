@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use synod::{Instance, Outcome};
 use tokio::sync::{Notify, watch as latest};
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Front;
 use crate::api::*;
@@ -15,8 +15,9 @@ use crate::store::PROBE;
 
 /// If a probe has no answer for this long, clients are told that there is no leader.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The time between two probes for which nobody asks.
-const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// The time between two probes for which nobody asks, and the shorter one after a probe has failed.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The time between two looks at a member that waits for its vote.
 const JOIN_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -32,14 +33,9 @@ pub(super) struct Health {
 impl Front {
     /// Keeps `has_quorum` up to date, by one probe after the other.
     pub(super) async fn probe_quorum(&self) {
-        let mut interval = interval(PROBE_INTERVAL);
-        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut earlier_write = self.last_write();
         loop {
-            tokio::select! {
-                _ = interval.tick() => {}
-                () = self.health.wants_probe.notified() => {}
-            }
+            let began = Instant::now();
             let read = timeout(PROBE_TIMEOUT, self.reader.current());
             let (reaches_primary, read) = tokio::join!(self.reaches_primary(earlier_write), read);
             earlier_write = self.last_write();
@@ -48,6 +44,11 @@ impl Front {
                 self.has_quorum.send_replace(has_quorum);
             }
             self.health.has_probed.notify_waiters();
+            let interval = if has_quorum { PROBE_INTERVAL } else { RETRY_INTERVAL };
+            tokio::select! {
+                () = sleep_until(began + interval) => {}
+                () = self.health.wants_probe.notified() => {}
+            }
         }
     }
 

@@ -64,6 +64,9 @@ impl Front {
         }
         let token = digest_of(token.trim_prefix(b"Bearer "));
         let mut used = self.used_tokens.lock();
+        if used.is_empty() {
+            self.has_used_token.notify_one();
+        }
         if used.len() < MAX_TOKENS {
             used.insert(token.clone());
         }
@@ -136,11 +139,9 @@ impl Front {
             return;
         }
         loop {
+            self.has_used_token.notified().await;
             sleep(RENEWAL_INTERVAL).await;
             let used = std::mem::take(&mut *self.used_tokens.lock());
-            if used.is_empty() {
-                continue;
-            }
             let Ok(view) = self.local().await else { continue };
             let now = now(&view);
             let is_due = |digest: &Bytes| view.auth.tokens.needs_renewal(digest, now);

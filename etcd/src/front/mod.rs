@@ -7,6 +7,7 @@
 pub mod admission;
 mod auth;
 mod backup;
+mod chores;
 mod cluster;
 mod compactor;
 pub mod deadline;
@@ -36,7 +37,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 use synod::{ClusterConfig, Instance, Look, LookError, Reader, Seen, SharedClient};
-use tokio::sync::{Semaphore, watch as latest};
+use tokio::sync::{Notify, Semaphore, watch as latest};
 use tokio::time::timeout;
 
 use self::admission::{Admission, Ticket};
@@ -105,6 +106,8 @@ pub struct Front {
     /// Counts the calls of `Lock` or `Campaign` that wait or are being withdrawn: each holds a receiver.
     candidates: latest::Sender<()>,
     used_tokens: login::UsedTokens,
+    has_used_token: Notify,
+    chores_are_due: Notify,
     /// Has a permit for each further login that may wait. Logins are slow, so they could take the places of all calls.
     logins: Semaphore,
     /// Has a permit for each further backup that may be sent.
@@ -147,6 +150,8 @@ impl Front {
             membership: latest::Sender::new(None),
             candidates: latest::Sender::new(()),
             used_tokens: login::UsedTokens::default(),
+            has_used_token: Notify::new(),
+            chores_are_due: Notify::new(),
             logins: Semaphore::new(limits.max_concurrent_streams.div_ceil(4) as usize),
             backups: Arc::new(Semaphore::new(backup::MAX_BACKUPS)),
         })
@@ -165,6 +170,7 @@ impl Front {
         tokio::join!(
             once_ready,
             self.follow_store(),
+            self.pace_chores(),
             self.probe_quorum(),
             self.report_health(),
             self.renew_tokens(),

@@ -26,7 +26,7 @@ const PLACES: &str = "places";
 /// The exit code of a start that cannot work.
 const EXIT_REFUSED: i32 = 2;
 
-const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
+const PLACES_INTERVAL: Duration = Duration::from_millis(250);
 /// The time between two searches for a cause, and the longer one after a search has found any.
 const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(3);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -115,7 +115,7 @@ impl Front {
         let Some(peers) = &self.peers else { return };
         loop {
             peers.call_others(self.config.id);
-            sleep(FOLLOW_INTERVAL).await;
+            self.next_chores().await;
             let Ok(view) = self.local().await else { continue };
             let Ok(members) = self.members_in(&view) else { continue };
             let names = names_in(&view, peers, |name| self.is_member(name));
@@ -186,7 +186,12 @@ impl Front {
                 );
                 self.reporter.raise(PLACES, HealthState::Healthy, &words);
             }
-            sleep(FOLLOW_INTERVAL).await;
+            // The chores begin once the member is ready, which a refused one never gets.
+            if *self.is_ready.borrow() && open.is_empty() {
+                self.next_chores().await;
+            } else {
+                sleep(PLACES_INTERVAL).await;
+            }
             let is_taken = |place: &Place| {
                 let is_own = place.name == self.name
                     || (place.name.is_empty() && peers.own_urls().contains(&place.url));

@@ -5,14 +5,13 @@
 use std::time::Duration;
 
 use synod::Change;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::Front;
 use crate::api::*;
 use crate::store::plans::{DONE, MOVING, STARTED, WITHDRAWN};
 use crate::store::{Caller, Plan};
 
-const INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after a failure. An attempt asks all members twenty times a second, and a plan may wait for days.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The time for one step. A larger state needs several attempts, which go on where the last has ended.
@@ -23,7 +22,7 @@ impl Front {
         let mut failures: Vec<(Plan, String)> = Vec::new();
         let mut retry_at = Instant::now();
         loop {
-            sleep(INTERVAL).await;
+            self.next_chores().await;
             let plans = self.due_plans().await.unwrap_or_default();
             let have_all_failed =
                 plans.iter().all(|plan| failures.iter().any(|(it, _)| it == plan));

@@ -110,6 +110,15 @@ impl Connection {
         self.call("Identify", &IdentifyRequest { caller }, IDENTIFY_TIMEOUT).await
     }
 
+    /// Waits for this time, or until the peer ends the connection.
+    pub async fn rest(&mut self, time: Duration) {
+        if let Some(client) = &mut self.client
+            && timeout(time, client.closed()).await.is_ok()
+        {
+            self.client = None;
+        }
+    }
+
     pub async fn join(&mut self, request: &JoinRequest) -> Result<JoinResponse, Failure> {
         self.call("Join", request, JOIN_TIMEOUT).await
     }

@@ -22,6 +22,9 @@ use crate::api::default;
 use crate::url::Url;
 
 const CALL_INTERVAL: Duration = Duration::from_millis(250);
+/// The further pause after a member of this cluster has answered. It ends with the connection, so it delays no claim unless
+/// a machine fails, which takes longer to return.
+const REST: Duration = Duration::from_secs(2);
 /// A new lone founder serves nobody for this long. A caller whose first packet is lost tries again after a second.
 const CLAIM_WAIT: Duration = Duration::from_secs(2);
 
@@ -42,8 +45,10 @@ impl Peers {
         while self.urls_of_others().contains(&url) {
             let own_url = self.own_urls().into_iter().next().unwrap_or_default();
             let answer = connection.identify(own_url).await;
+            let is_member =
+                answer.as_ref().is_ok_and(|peer| peer.cluster_id == own_cluster.to_string());
             if let Ok(peer) = &answer
-                && peer.cluster_id == own_cluster.to_string()
+                && is_member
                 && self.learn_keys(&url, peer)
             {
                 let peers = Arc::clone(&self);
@@ -51,6 +56,9 @@ impl Peers {
             }
             if let Some((_, last)) = lock(&self.answers).iter_mut().find(|(it, _)| *it == url) {
                 *last = answer;
+            }
+            if is_member && self.places().open_urls().is_empty() && !self.saved().is_joining {
+                connection.rest(REST).await;
             }
             sleep(CALL_INTERVAL).await;
         }
