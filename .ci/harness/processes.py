@@ -82,6 +82,12 @@ def counter(process: Process, file: str, name: str) -> int:
     return int(Path(f"/proc/{process.pid}/{file}").read_text().split(f"{name}:")[1].split()[0])
 
 
+def wake_ups(process: Process) -> int:
+    """Returns how often the present threads of a process have waited for something."""
+    threads = os.listdir(f"/proc/{process.pid}/task")
+    return sum(counter(process, f"task/{thread}/status", "\nvoluntary_ctxt_switches") for thread in threads)
+
+
 def peak_memory(process: Process) -> int:
     """Returns the most memory that a process has had, in bytes."""
     return 1024 * counter(process, "status", "VmHWM")
