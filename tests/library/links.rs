@@ -14,6 +14,7 @@ use crate::model::simulation::cluster::links::Noise;
 use crate::model::simulation::cluster::settings::{Settings, Timing, Uplink};
 use crate::model::simulation::failure::Failure;
 use crate::model::simulation::mutants::ShellFault;
+use crate::storage::journal::segment::SEGMENT;
 
 const VALUE: usize = 32_000;
 
@@ -75,6 +76,8 @@ fn large_puts_fill_a_slow_link_and_cross_it_once() {
     for (megabits, queue, delay) in [(10, 50, 0), (100, 50, 0), (100, 3, 0), (10, 50, 40)] {
         let mut settings = with_uplink(megabits, queue * MILLI);
         settings.network.delay += delay * MILLI;
+        // Each change of a segment takes syncs, and the simulator's usual segments are tiny.
+        settings.segment = SEGMENT;
         let cost = cost_of_large_puts(settings);
         // The time includes the round trips before the first put and after the last.
         let min_use = if delay == 0 { 0.8 } else { 0.75 };
