@@ -150,10 +150,10 @@ impl Printer<'_> {
         let (mut heard, mut news, mut leader) = (Instant::now(), Instant::now(), None);
         while !is_lost() {
             if Instant::now() >= watch_at {
-                let members = client.watch_members()?;
-                if members.epoch.number > self.config.epoch() {
-                    return Ok(Some(self.config.at(&members)));
+                if let Some(later) = client.later_config(&self.config) {
+                    return Ok(Some(later));
                 }
+                client.watch_members()?;
                 watch_at = Instant::now() + REST;
             }
             let at = match leader {

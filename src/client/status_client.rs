@@ -207,12 +207,10 @@ impl StatusClient {
         self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the latest members that this client has heard of, and asks all roles for later ones without waiting.
-    /// Their answers arrive together with those of the next requests.
-    pub(crate) fn watch_members(&self) -> Result<Membership, StatusError> {
-        let latest = self.latest().clone();
-        self.members.iter().try_for_each(|asked| self.ask_for_members(asked))?;
-        Ok(latest)
+    /// Asks all roles for later members, without waiting. Their answers arrive together with those of the next requests, and
+    /// [`later_config`](Self::later_config) then has them.
+    pub(crate) fn watch_members(&self) -> Result<(), StatusError> {
+        self.members.iter().try_for_each(|asked| self.ask_for_members(asked))
     }
 
     fn ask_for_members(&self, asked: &Endpoint) -> Result<(), StatusError> {

@@ -20,7 +20,7 @@ use crate::options::Options;
 use crate::peers::advice::for_shell;
 use crate::peers::options::{ClusterState, InitialCluster, PeerOptions};
 use crate::peers::start::certificates;
-use crate::peers::urls::PeerUrls;
+use crate::peers::urls::{PeerUrls, texts};
 use crate::settings::{Mode, Settings};
 use crate::tls::Acceptor;
 
@@ -189,22 +189,8 @@ fn check_peers(
     members: &InitialCluster,
 ) -> Result<(), Error> {
     let own = &urls.own[0];
-    let Some(listed) = members.0.get(&options.name) else {
-        return Err(format!("no member is called {:?}, which is the --name", options.name).into());
-    };
-    if members.0.len() > 1 && listed[0] != *own {
-        let name = &options.name;
-        return Err(format!(
-            "the others look for {name} at {}, and its options say {own}",
-            listed[0]
-        )
-        .into());
-    }
-    if let Some(other) = members.0.values().find(|other| other[0].is_tls != own.is_tls) {
-        return Err(
-            format!("{} is a peer: all peer URLs must have http, or all https", other[0]).into()
-        );
-    }
+    members.check_place(&options.name, own)?;
+    members.others(&options.name, own)?;
     // A member that is alone shows its certificate to nobody.
     if let Some(certificates) = certificates(options, own)?.filter(|_| members.0.len() > 1) {
         certificates.expect(&urls.own);
@@ -221,7 +207,7 @@ fn check_peers(
 fn restore_command(data_dir: &str, name: &str, members: &InitialCluster) -> String {
     let urls = members.0.iter().flat_map(|(name, urls)| urls.iter().map(move |url| (name, url)));
     let all: Vec<String> = urls.map(|(name, url)| format!("{name}={url}")).collect();
-    let own: Vec<String> = members.0[name].iter().map(ToString::to_string).collect();
+    let own = texts(&members.0[name]);
     format!(
         "etcdutl snapshot restore store.db --data-dir {} --name {} --initial-advertise-peer-urls {} --initial-cluster {}",
         for_shell(data_dir),

@@ -25,17 +25,8 @@ impl Start<'_> {
         // As at etcd, the flag drops the other members of a restored folder, and does nothing in an empty one.
         let members = members.filter(|_| !(self.is_forced && restored.is_some()));
         let members = members.cloned().unwrap_or_else(alone);
-        match members.0.get(name) {
-            None => Err(format!("--initial-cluster lacks {name:?}, which is the --name of this member").into()),
-            Some(_) if members.0.len() == 1 => Ok((name.clone(), alone())),
-            // The list is refused for port 0 later, with that reason.
-            Some(urls) if urls[0] == self.own_urls[0] || urls[0].port == 0 => Ok((name.clone(), members)),
-            Some(urls) => Err(format!(
-                "the others will look for {name:?} at {}, but --initial-advertise-peer-urls begins with {}",
-                urls[0], self.own_urls[0]
-            )
-            .into()),
-        }
+        members.check_place(name, &self.own_urls[0])?;
+        Ok((name.clone(), if members.0.len() == 1 { alone() } else { members }))
     }
 
     fn alone(&self, name: &str) -> InitialCluster {

@@ -9,6 +9,7 @@ use std::str::FromStr;
 use clap::{Args, ValueEnum};
 use tokio_rustls::rustls::pki_types::ServerName;
 
+use super::start::address_of;
 use crate::settings::go;
 use crate::tls::peers::PeerFiles;
 use crate::tls::{self, Policy};
@@ -86,6 +87,40 @@ pub enum ClusterState {
 /// The URLs of each member, by its name.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct InitialCluster(pub BTreeMap<String, Vec<Url>>);
+
+impl InitialCluster {
+    /// Returns an error unless the others would find the member `name`, which advertises the URL `own` first.
+    pub fn check_place(&self, name: &str, own: &Url) -> Result<(), String> {
+        let Some(listed) = self.0.get(name) else {
+            return Err(format!(
+                "--initial-cluster lacks {name:?}, which is the --name of this member"
+            ));
+        };
+        if self.0.len() == 1 {
+            return Ok(());
+        }
+        let listed = &listed[0];
+        address_of(listed)?;
+        if listed != own {
+            return Err(format!(
+                "the others will look for {name:?} at {listed}, but --initial-advertise-peer-urls begins with {own}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the first URL of each member but `name`, if all have the scheme of that member's URL `own`.
+    pub fn others(&self, name: &str, own: &Url) -> Result<Vec<Url>, String> {
+        let others = self.0.iter().filter(|(other, _)| *other != name);
+        let urls: Vec<Url> = others.filter_map(|(_, urls)| urls.first().cloned()).collect();
+        match urls.iter().find(|url| url.is_tls != own.is_tls) {
+            Some(url) => {
+                Err(format!("{url} is a peer: all peer URLs must have http, or all https"))
+            }
+            None => Ok(urls),
+        }
+    }
+}
 
 impl FromStr for InitialCluster {
     type Err = String;

@@ -157,13 +157,7 @@ impl Start<'_> {
         own_name: &str,
         members: &InitialCluster,
     ) -> Result<Vec<Url>, Error> {
-        let others = members.0.iter().filter(|(name, _)| *name != own_name);
-        let urls: Vec<Url> = others.filter_map(|(_, urls)| urls.first().cloned()).collect();
-        if let Some(url) = urls.iter().find(|url| url.is_tls != self.own_urls[0].is_tls) {
-            return Err(
-                format!("{url} is a peer: all peer URLs must have http, or all https").into()
-            );
-        }
+        let urls = members.others(own_name, &self.own_urls[0])?;
         if let Some(certificates) = &self.certificates {
             certificates.expect(&urls);
         }

@@ -20,7 +20,7 @@ pub struct PeerUrls {
     pub unused: Vec<Url>,
 }
 
-pub(super) fn texts(urls: &[Url]) -> Vec<String> {
+pub fn texts(urls: &[Url]) -> Vec<String> {
     urls.iter().map(Url::to_string).collect()
 }
 

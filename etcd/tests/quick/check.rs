@@ -46,8 +46,8 @@ async fn each_problem_is_named_and_nothing_is_created() {
         ("--discovery-srv example.org", "is refused"),
         ("--max-txn-ops many", "take a whole number"),
         ("--listen-client-urls https://a:1 --cert-file root --key-file own", "another certificate"),
-        ("--name c --initial-cluster a=http://a:1", "no member is called \"c\""),
-        (moved, "the others look for a at http://127.0.0.1:1"),
+        ("--name c --initial-cluster a=http://a:1", "--initial-cluster lacks \"c\""),
+        (moved, "the others will look for \"a\" at http://127.0.0.1:1"),
         (peers, "the others would refuse this member at 127.0.0.1"),
     ] {
         let found = problems(&cluster, arguments);
