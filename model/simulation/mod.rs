@@ -30,6 +30,7 @@
 pub mod checkers;
 pub mod clients;
 pub mod cluster;
+#[cfg(feature = "full")]
 pub mod cost;
 #[cfg(feature = "full")]
 pub mod coverage;

@@ -64,6 +64,13 @@ impl SimulationReport {
     }
 }
 
+impl fmt::Display for SimulationReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let SimulationReport { requests, faults, time } = self;
+        write!(f, "{requests} requests and {faults} faults in {time:.0?} of simulated time")
+    }
+}
+
 /// The first run of a [`Simulation`] that has failed. `unwrap` prints it in words.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("seed {seed} fails after {:.3} simulated seconds: {what}. Repeat it with `run({seed}..{})`", .at.as_secs_f64(), .seed + 1)]

@@ -17,7 +17,7 @@ use super::table::{columns, wrap};
 use super::terms::{are_of_raft, in_terms, term};
 use crate::client::census::MemberList;
 use crate::client::health::{Finding, Health, State};
-use crate::client::status_client::{Endpoint, Found, Place, StatusClient, StatusError};
+use crate::client::status_client::{Endpoint, Found, Place};
 use crate::config::ClusterConfig;
 use crate::membership::names::Names;
 use crate::membership::party::RoleKind;
@@ -79,14 +79,8 @@ pub(super) fn run(args: &Args) -> Exit {
     let mut config = file.clone();
     let (within, mut meter) = (Duration::from_secs_f64(args.timeout), RateMeter::default());
     loop {
-        config = config.current();
-        let status_client = StatusClient::new(&config).map_err(StatusError::from);
-        let status_client = status_client.map_err(fail_by(Verdict::NotDone))?;
-        let checkup = status_client.check_up(within).map_err(fail_by(Verdict::NotDone))?;
-        if let Some(later) = status_client.later_config(&config) {
-            config = later;
-            continue;
-        }
+        let (checkup, status_client) =
+            config.check_up_current(within).map_err(fail_by(Verdict::NotDone))?;
         let (health, found) = (checkup.health(&config), &checkup.found);
         let rates = meter.measure(&checkup, Instant::now());
         if args.json {

@@ -7,7 +7,8 @@ use std::time::Duration;
 use super::backup::{Backup, BackupError};
 use super::census::MemberList;
 use super::change::{Change, ChangeError};
-use super::status_client::{Checkup, StatusClient, StatusError, VersionError};
+use super::health::Health;
+use super::status_client::{StatusClient, StatusError, VersionError};
 use crate::config::ClusterConfig;
 use crate::env::task::Task;
 
@@ -38,7 +39,7 @@ impl Admin {
         Task::spawn(move || MemberList::ask(&config, within), |error| Err(error.into()))
     }
 
-    /// Changes the members, and logs what the change waits for: see [`Change::apply`].
+    /// Changes the members: see [`Change::apply`].
     pub fn change(
         &self,
         change: Change,
@@ -62,9 +63,15 @@ impl Admin {
         Task::spawn(save, |error| Err(StatusError::from(error).into()))
     }
 
-    /// Asks the current members for their health: see [`StatusClient::check_up`].
-    pub fn check_up(&self, within: Duration) -> Task<Result<Checkup, StatusError>> {
-        self.status(move |client| client.check_up(within))
+    /// Judges the health of the current members. It waits at most `within` for the answers to each of its questions.
+    pub fn check_up(&self, within: Duration) -> Task<Result<Health, StatusError>> {
+        let config = Arc::clone(&self.0);
+        let judge = move || {
+            let mut config = ClusterConfig::clone(&config);
+            let (checkup, _) = config.check_up_current(within)?;
+            Ok(checkup.health(&config))
+        };
+        Task::spawn(judge, |error| Err(error.into()))
     }
 
     /// Waits until the cluster runs this version of its state machine: see [`StatusClient::wait_for_version`].
@@ -97,7 +104,7 @@ impl Change {
         config: &ClusterConfig,
         within: Duration,
     ) -> Result<MemberList, ChangeError> {
-        self.apply(config, within, |step| tracing::info!(event = "epoch", "{step}"))
+        self.apply(config, within, |step| tracing::debug!(event = "epoch", "{step}"))
     }
 }
 

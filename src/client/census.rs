@@ -14,7 +14,7 @@ use super::confirmation::{Confirmation, Confirmed};
 use super::net::{Inbox, Net};
 use super::status_client::StatusError;
 use crate::config::later::stand_in;
-use crate::config::{Address, ClusterConfig};
+use crate::config::{Address, ClusterConfig, MemberConfig};
 use crate::env::LONGEST;
 use crate::membership::party::{Party, RoleKind};
 use crate::membership::{MemberRole, Membership};
@@ -102,6 +102,31 @@ impl Census {
 
     pub(super) fn now(&self) -> Instant {
         self.net.now()
+    }
+
+    /// Looks for the disks that the cluster lists for this member, at all other addresses that it may have. Returns the one at
+    /// which such a disk answers within this time.
+    pub(crate) fn find_elsewhere(
+        mut self,
+        member: &MemberConfig,
+        within: Duration,
+    ) -> Result<Option<Address>, StatusError> {
+        let roles: Vec<MemberRole> =
+            self.membership.active().filter(|role| role.member == member.name).cloned().collect();
+        let mut others: Vec<Address> =
+            roles.iter().filter_map(|role| role.address.parse().ok()).collect();
+        others.extend(self.config.settings.displaced.iter().cloned());
+        others.retain(|other| member.addresses().all(|own| own != other));
+        if others.is_empty() {
+            return Ok(None);
+        }
+        self.include(others.clone());
+        let census = self.wait(within, |_| false)?;
+        let runs_at = |address: &Address, role: &MemberRole| {
+            let answer = census.at(address, RoleKind::of(role));
+            answer.is_some_and(|answer| answer.role == role.name() && answer.disk == role.disk)
+        };
+        Ok(others.into_iter().find(|address| roles.iter().any(|role| runs_at(address, role))))
     }
 
     /// Greets these addresses too.

@@ -439,21 +439,19 @@ impl Change {
         // The answer of the other kind of role explains why this one is missing.
         let any_answer = || ROLE_KINDS.into_iter().find_map(|kind| census.at(address, kind));
         let Some(answer) = census.at(address, kind).or_else(any_answer) else {
-            let (join, call) = if self.verb == Verb::Move {
-                ("", "Member::start")
-            } else {
-                (" --join", "ClusterBuilder::start")
-            };
             let given = ROLE_KINDS.iter().filter_map(|kind| {
                 Some(format!(" --{} {}", kind.name(), kind.address(&self.member)?))
             });
             let given: String = given.collect();
             let advice = advice(
                 Remedy::CompleteJoin,
-                either(
-                    format_args!("synod node {name}{join}{given}"),
-                    format_args!("see `{call}`"),
-                ),
+                match self.verb {
+                    Verb::Move => either(format_args!("synod node {name}{given}"), "restart it"),
+                    _ => either(
+                        format_args!("synod node {name} --join{given}"),
+                        "see `ClusterBuilder::start`",
+                    ),
+                },
             );
             return Err(Refused(format!(
                 "{name} does not answer at {address}. Start it there first: {advice}"

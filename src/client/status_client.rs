@@ -177,6 +177,25 @@ pub struct Endpoint {
     pub address: Address,
 }
 
+impl ClusterConfig {
+    /// Gives this configuration the latest members, and makes a [check-up](StatusClient::check_up) of all of them. Also returns
+    /// the client that has made it.
+    pub(crate) fn check_up_current(
+        &mut self,
+        within: Duration,
+    ) -> Result<(Checkup, StatusClient), StatusError> {
+        loop {
+            *self = self.current();
+            let client = StatusClient::new(self)?;
+            let checkup = client.check_up(within)?;
+            match client.later_config(self) {
+                Some(later) => *self = later,
+                None => return Ok((checkup, client)),
+            }
+        }
+    }
+}
+
 impl StatusClient {
     pub(crate) fn is_refused(&self) -> bool {
         self.net.is_refused()

@@ -51,12 +51,15 @@ impl ClusterConfig {
         member.is_given = true;
         // An earlier member may have had the same addresses.
         let mut members = self.placed(&listed);
+        let namesake = members.iter().filter(|it| it.name == member.name);
+        let displaced = namesake.flat_map(MemberConfig::addresses).cloned().collect();
         members.retain(|it| {
             it.name != member.name
                 && !it.addresses().any(|at| member.addresses().any(|own| own == at))
         });
         members.push(member);
-        let config = self.with_members(members, self.epoch());
+        let mut config = self.with_members(members, self.epoch());
+        config.settings.displaced = displaced;
         config.check_addresses().map(|()| config)
     }
 

@@ -91,6 +91,8 @@ pub(crate) struct Settings {
     pub founders: Option<Arc<Founders>>,
     /// The name of the program, for its backups, if it has synod's command line.
     pub program: Option<Arc<String>>,
+    /// The addresses that the configuration had for a member, before [`ClusterConfig::with_member`] gave it others.
+    pub displaced: Vec<Address>,
     /// Clients with this configuration use the socket of this member, which runs in their process.
     pub own_port: Option<own_port::OwnPort>,
 }

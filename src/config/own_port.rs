@@ -10,7 +10,7 @@ use crate::net::udp::Udp;
 use crate::wire::keys::Keyring;
 
 /// What the clients of a running member share with it.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct OwnPort {
     socket: Arc<RwLock<Weak<Udp>>>,
     pub link: Arc<LocalLink>,
@@ -38,6 +38,12 @@ impl OwnPort {
     /// Waits until no client uses the socket, and lets none use it again.
     pub fn close(&self) {
         *self.socket.write().unwrap_or_else(PoisonError::into_inner) = Weak::new();
+    }
+}
+
+impl std::fmt::Debug for OwnPort {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("OwnPort").finish_non_exhaustive()
     }
 }
 

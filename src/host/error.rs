@@ -14,6 +14,12 @@ pub enum HostError {
     /// The journal could not make a record durable.
     #[error("cannot save, so nothing more is sent: {0}{remedy}", remedy = remedy(.0))]
     Journal(#[source] io::Error),
+    /// A state machine on disk has failed, or has panicked. The text says how.
+    #[error(
+        "the state machine has failed: {0}. If the cause is local, such as a full disk, mend it and start the member again. If all \
+         members stop at the same command, start a program that can apply it"
+    )]
+    Machine(String),
     /// The program has violated one of its own invariants, which only debug builds and simulations check.
     #[error("this is a fault of the program, so nothing more is sent: {0}")]
     Broken(&'static str),
@@ -106,6 +112,7 @@ impl HostError {
     pub(crate) fn copy(&self) -> Self {
         match *self {
             HostError::Journal(ref error) => HostError::Journal(copy_io_error(error)),
+            HostError::Machine(ref words) => HostError::Machine(words.clone()),
             HostError::Broken(words) => HostError::Broken(words),
             HostError::Outdated(ref words) => HostError::Outdated(words.clone()),
             HostError::Lost { ref member, ref peer } => {
@@ -130,7 +137,7 @@ impl HostError {
     #[doc(alias = "is transient")]
     pub fn may_pass(&self) -> bool {
         match self {
-            HostError::Journal(_) => true,
+            HostError::Journal(_) | HostError::Machine(_) => true,
             HostError::Broken(_)
             | HostError::Outdated(_)
             | HostError::Lost { .. }

@@ -37,9 +37,7 @@ impl From<Stop> for HostError {
     fn from(stop: Stop) -> Self {
         match stop {
             Stop::Journal(error) => HostError::Journal(error),
-            Stop::Machine(words) => HostError::Journal(io::Error::other(format!(
-                "the state machine has failed: {words}"
-            ))),
+            Stop::Machine(words) => HostError::Machine(words),
             Stop::Broken(words) => HostError::Broken(words),
             Stop::OldMachine(outdated) => HostError::Outdated(outdated.to_string()),
             Stop::OldProtocol { version, speaks } => HostError::Outdated(format!(

@@ -64,6 +64,15 @@ impl Start {
             environment.lock_folder(&self.folder).map_err(|source| self.unusable(source))?;
         let saved = self.load(&*folder)?;
         let unused = self.unused_journals()?;
+        if saved.is_some() && !self.data().exists() {
+            return Err(MemberError::Unknown(format!(
+                "{} is the folder of another member than {}, or has lost {}. Check the name. If the data is lost, remove the \
+                 {CONFIG} too",
+                self.folder.display(),
+                self.own.name,
+                self.own.data.display()
+            )));
+        }
         let cluster = match (saved, origin) {
             (Some(saved), Origin::Any) if !self.decides_again(&saved, unused.as_deref())? => {
                 self.with_moved_founders(saved)?
@@ -218,6 +227,7 @@ impl Start {
             )));
         };
         let founder = self.own_founder()?;
+        tracing::info!("{name} has not taken part yet, and asks the other members for the cluster");
         let within = if founder.is_some() { FOUNDER_WAITS } else { JOINER_WAITS };
         let asker = Asker { member: name.clone(), journals: unused.journals.clone() };
         match (self.builder.introduce(&contacts, asker, within), founder) {

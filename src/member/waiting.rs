@@ -15,6 +15,9 @@ use crate::client::change::{Change, ChangeError};
 use crate::env::task::{Task, block_for};
 use crate::membership::party::RoleKind;
 
+/// A member with a new disk waits this long for the one that it would replace.
+const NAMESAKE_ANSWERS: Duration = Duration::from_secs(2);
+
 impl Member {
     /// Waits until all roles take part in the cluster, under any async runtime, and without a limit of time.
     ///
@@ -50,7 +53,7 @@ impl Member {
     }
 
     /// Lets the cluster take this member's disk, if that is new: as a further member, or in place of the lost disk with the
-    /// same name. For a member that has been named before, it does nothing. So a program may call it after each start.
+    /// same name, unless that still answers. For a member that has been named before, it does nothing. So a program may call it after each start.
     ///
     /// The member then votes. To decide on each new member yourself, or to add a learner, make a [`Change`] instead.
     pub fn ask_to_join(&self, within: Duration) -> Task<Result<(), ChangeError>> {
@@ -62,8 +65,16 @@ impl Member {
             let census =
                 Census::take(&config, within, |it| it.primary().is_some()).map_err(refused)?;
             let membership = &census.membership;
-            let mut listed = membership.active().filter(|role| role.member == name);
-            let change = if listed.any(|role| !disks.contains(&role.disk)) {
+            let is_lost =
+                membership.active().any(|role| role.member == name && !disks.contains(&role.disk));
+            let change = if is_lost {
+                if let Some(address) =
+                    census.find_elsewhere(own, NAMESAKE_ANSWERS).map_err(refused)?
+                {
+                    return Err(ChangeError::Refused(format!(
+                        "another {name} runs at {address}: give this member a name of its own, or stop that one"
+                    )));
+                }
                 Change::replace_at(own)
             } else if membership.learners().any(|learner| learner == name) {
                 return Ok(());
@@ -75,8 +86,8 @@ impl Member {
         Task::spawn(join, |error| Err(refused(error)))
     }
 
-    /// Runs `work` whenever this member is primary, and drops its future when the term is over. Returns once the member has
-    /// ended. Work that returns is not started again before the next term.
+    /// Runs `work` whenever this member is primary, and drops its future when the term is over. Returns the member's
+    /// [failure](Self::failure), once it has ended. Work that returns is not started again before the next term.
     ///
     /// A term begins once this member has applied all commands of earlier terms. **A deposed primary may not know it yet,** so
     /// make each command conditional on the term, with [`propose_in`](crate::TypedClient::propose_in) or
@@ -97,7 +108,10 @@ impl Member {
     /// # Ok(())
     /// # }
     /// ```
-    pub async fn while_primary<F: Future<Output = ()>>(&self, mut work: impl FnMut(Term) -> F) {
+    pub async fn while_primary<F: Future<Output = ()>>(
+        &self,
+        mut work: impl FnMut(Term) -> F,
+    ) -> FailedRole {
         let mut events = self.subscribe();
         let mut own = None;
         loop {
@@ -115,9 +129,10 @@ impl Member {
             });
             match next.await {
                 Some(term) => own = term,
-                None => return,
+                None => break,
             }
         }
+        self.failure().await
     }
 
     /// Waits until this member's own term is no longer `own`, and returns the new one; `None` once the member has ended.

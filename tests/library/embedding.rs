@@ -154,13 +154,20 @@ fn one_call_founds_restarts_joins_and_comes_back_with_a_new_disk() {
 
     let n4 = site.join(&site.contact("n3"), "n4");
     assert_eq!([&n2, &n3, &n4].map(numbers_at), [[7]; 3]);
+    let namesake = Site::new();
+    let copy = namesake.start(&site.contact("n3"), "n2").wait().unwrap();
+    assert_says(copy.ask_to_join(WITHIN).wait().unwrap_err(), "another n2 runs at");
+    let misnamed = site.builder().start("n5", "127.0.0.1:1", site.folder.join("n4"), notes());
+    assert_says(misnamed.wait().unwrap_err(), "another member than n5");
     let saved = fs::read_to_string(site.folder.join("n4/cluster.toml")).unwrap();
     assert!(!(saved + &n4.config().to_toml()).contains(&site.key.reveal()));
 
     let config = site.contact("n4").ask(WITHIN).wait().unwrap();
     let left = Admin::new(&config).change(Change::remove("n1"), WITHIN).wait().unwrap();
     assert_eq!(left.members.len(), 3);
-    for failure in [block_on(n1.failure()), block_on(n1.ready()).unwrap_err()] {
+    let health = n2.admin().check_up(WITHIN).wait().unwrap();
+    assert_ne!(health.verdict, HealthState::Down, "{health:?}");
+    for failure in [block_on(n1.while_primary(|_| async {})), block_on(n1.ready()).unwrap_err()] {
         assert!(failure.is_removed());
         assert_says(failure, "was removed");
     }
@@ -372,6 +379,53 @@ fn a_reader_s_function_sees_the_state_without_a_clone() {
     let never = reader.wait_for(|_, _| None::<()>);
     member.shutdown().wait();
     assert_eq!(never.wait(WITHIN), Err(LookError::Ended));
+}
+
+/// Stores the instance of a command, where it should store the next one. `Ask::Time` makes it panic.
+struct OffByOne(Instance);
+
+impl TypedDiskMachine for OffByOne {
+    const NAME: &str = "notes";
+    type Command = Ask;
+    type Reply = u64;
+    type View = ();
+
+    fn applied(&self) -> Result<Instance, DiskError> {
+        Ok(self.0)
+    }
+
+    fn apply(&mut self, context: Context, command: Ask) -> Result<u64, DiskError> {
+        assert!(matches!(command, Ask::Add(_)), "no time");
+        self.0 = context.instance;
+        Ok(0)
+    }
+
+    fn view(&self) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    fn save((): &(), _: &mut dyn std::io::Write) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    fn restore(_: &Path, _: &mut dyn std::io::Read) -> Result<(), DiskError> {
+        Ok(())
+    }
+}
+
+#[test]
+fn the_failure_of_a_machine_on_disk_names_its_cause() {
+    for (command, words) in
+        [(Ask::Add(1), "store `context.instance.next()`"), (Ask::Time, "panicked: no time")]
+    {
+        let site = Site::new();
+        let machine = Typed::on_disk(|_| Ok(OffByOne(Instance(0))));
+        let member =
+            site.builder().found_alone("n1", &site.addresses["n1"], &*site.folder, machine);
+        let member = member.wait().unwrap();
+        let _unanswered = client_of(&member).propose(&command);
+        assert_says(block_for(WITHIN, member.failure()).unwrap(), words);
+    }
 }
 
 /// The primary is cut off, so its commands wait, and reach its successor once the cut has healed.

@@ -74,7 +74,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
         .with_state(app.clone());
     let result = tokio::select! {
         failure = member.failure() => Err(failure.into()),
-        () = member.while_primary(|term| sweep(&app, term)) => Err(member.failure().await.into()),
+        failure = member.while_primary(|term| sweep(&app, term)) => Err(failure.into()),
         served = axum::serve(listener, routes) => served.map_err(Into::into),
         signal = tokio::signal::ctrl_c() => signal.map_err(Into::into),
     };

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use synod_base::text::of_panic;
 use synod_paxos::executor::Sessions;
 use synod_paxos::limits::LARGEST_COMMAND;
 use synod_paxos::machine::{AnyView, DigestJob, Object, Panicked, WrapsOnDisk};
@@ -109,6 +110,8 @@ struct Generation {
     machine: Mutex<Box<dyn Open>>,
     /// True if the machine has applied a command since the end of its last batch. It changes only under the lock.
     is_in_batch: AtomicBool,
+    /// The instance of the first command since the machine was opened, until it is [`CHECKED`].
+    first_command: OnceLock<AtomicU64>,
     failure: OnceLock<String>,
     /// The number of calls that have failed without stopping the member.
     harmless_failures: AtomicU64,
@@ -133,8 +136,23 @@ impl Drop for Place {
 
 /// Turns the errors and the panics of the machine's code into words.
 fn guarded<T>(call: impl FnOnce() -> Result<T, DiskError>) -> Result<T, String> {
-    let result = catch_unwind(AssertUnwindSafe(call)).map_err(|_| "it has panicked".to_owned())?;
+    let result = catch_unwind(AssertUnwindSafe(call))
+        .map_err(|panic| format!("it has panicked: {}", of_panic(&*panic)))?;
     result.map_err(|error| error.to_string())
+}
+
+const CHECKED: u64 = u64::MAX;
+
+impl Generation {
+    /// Catches a machine that stores the instance of a command, and not the next one. After each restart, it would get its last
+    /// command again. Only the first batch is checked, because `applied` may be slow.
+    fn check_applied(&self, machine: &dyn Open) -> Result<(), DiskError> {
+        let first = self.first_command.get().map_or(CHECKED, |first| first.swap(CHECKED, Relaxed));
+        if first != CHECKED && machine.applied()? == Instance(first) {
+            return Err(format!("`applied` returns {first} after the command of that instance: store `context.instance.next()`").into());
+        }
+        Ok(())
+    }
 }
 
 #[derive(Clone)]
@@ -230,6 +248,7 @@ impl OnDisk {
         Ok(Arc::new(Generation {
             machine,
             is_in_batch: AtomicBool::new(false),
+            first_command: OnceLock::new(),
             failure: OnceLock::new(),
             harmless_failures,
             bytes,
@@ -277,7 +296,8 @@ impl OnDisk {
         let mut machine = live.machine.lock().unwrap_or_else(PoisonError::into_inner);
         if live.is_in_batch.swap(false, Relaxed)
             && live.failure.get().is_none()
-            && let Err(words) = guarded(|| machine.finish_batch())
+            && let Err(words) =
+                guarded(|| machine.finish_batch().and_then(|()| live.check_applied(&**machine)))
         {
             live.failure.get_or_init(|| words);
         }
@@ -297,6 +317,10 @@ impl OnDisk {
             Ok(value) => return Some(value),
             Err(words) => words,
         };
+        // The member ends with the first failure, which is not this function's.
+        if self.failure().is_some() {
+            return None;
+        }
         let count = self.live().ok()?.harmless_failures.fetch_add(1, Relaxed) + 1;
         // A client that repeats a failing read must not fill the log.
         if count.is_power_of_two() {
@@ -464,10 +488,22 @@ impl Object for OnDisk {
         if live.failure.get().is_some() {
             return;
         }
+        live.first_command.get_or_init(|| {
+            let before = guarded(|| machine.applied());
+            AtomicU64::new(if before.is_ok_and(|it| it != context.instance) {
+                context.instance.0
+            } else {
+                CHECKED
+            })
+        });
         live.is_in_batch.store(true, Relaxed);
         match guarded(|| machine.apply(context, command)) {
             Ok(own) => *reply = own,
-            Err(words) => _ = live.failure.get_or_init(|| words),
+            Err(words) => {
+                _ = live
+                    .failure
+                    .get_or_init(|| format!("at instance {}: {words}", context.instance))
+            }
         }
     }
 
