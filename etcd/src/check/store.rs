@@ -5,10 +5,8 @@ use std::path::Path;
 use super::{Report, Verdict};
 use crate::Error;
 use crate::database::{self, Tell};
+use crate::front::findings::is_nearly_full;
 use crate::store::Store;
-
-/// From this part of the quota on, a member warns too.
-const WARNS_AT_PERCENT: u64 = 80;
 
 struct Sizes {
     keys: u64,
@@ -33,7 +31,7 @@ pub(super) fn check(snapshot: &Path, data_dir: &Path, quota: u64, tell: Tell, re
     };
     if counted > quota {
         report.add(Verdict::Problem, "store", advice());
-    } else if counted > quota / 100 * WARNS_AT_PERCENT {
+    } else if is_nearly_full(counted, quota) {
         report.add(Verdict::Warning, "store", advice());
     } else {
         report.add(Verdict::Ok, "store", format_args!("{size} in the quota"));

@@ -7,6 +7,12 @@ use super::Front;
 use crate::metrics::StoreFigures;
 use crate::store::Store;
 
+const NEARLY_FULL_PERCENT: u64 = 80;
+
+pub fn is_nearly_full(size: u64, quota: u64) -> bool {
+    size > quota / 100 * NEARLY_FULL_PERCENT
+}
+
 impl Front {
     /// Keeps the member's findings and metrics up to date with its store.
     pub(super) async fn report_health(&self) {
@@ -44,10 +50,10 @@ fn report(store: &Store, quota: u64, reporter: &Reporter) {
     );
     update(
         "quota",
-        !has_alarm && store.size() > quota / 5 * 4,
+        !has_alarm && is_nearly_full(store.size(), quota),
         HealthState::Degraded,
         &format_args!(
-            "the store has more than 80 % of its quota of {quota} bytes. Compact, delete keys, or raise --quota-backend-bytes"
+            "the store has more than {NEARLY_FULL_PERCENT} % of its quota of {quota} bytes. Compact, delete keys, or raise --quota-backend-bytes"
         ),
     );
     update(

@@ -13,7 +13,7 @@ mod compactor;
 pub mod deadline;
 mod defragment;
 mod election;
-mod findings;
+pub mod findings;
 mod health;
 mod hub;
 mod kv;
