@@ -37,7 +37,7 @@ impl From<Stop> for Exit {
     fn from(stop: Stop) -> Self {
         let cause = match &stop {
             Stop::Journal(_) => Cause::Disk,
-            Stop::Machine(words) if words == AILING => Cause::Disk,
+            Stop::Machine(words) if words.ends_with(AILING) => Cause::Disk,
             Stop::OldMachine(_) => Cause::OldMachine,
             Stop::OldProtocol { .. } => Cause::OldProtocol,
             Stop::Lost { .. } | Stop::Removed { .. } => Cause::UnknownDisk,
