@@ -110,7 +110,7 @@ def run(args: Arguments) -> None:
                 ETCD: started(Store(folder(), ETCD, 2479), "ready to serve client requests"),
                 f"{GROUPS} clusters in a process": started(Groups(folder(), args.build), "ready"),
             }
-            clusters: dict[str, Members] = {"`synod node`": cluster}
+            clusters: dict[str, Members] = {"synod": cluster}
             clusters |= {name: others.enter_context(members) for name, members in to_start.items()}
             time.sleep(SETTLING)
             rounds = [costs(clusters) for _ in range(args.rounds)]
