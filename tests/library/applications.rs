@@ -394,7 +394,7 @@ fn a_promotion_waits_for_a_learner_that_is_behind() {
             .unwrap_err();
     }
     let mistaken = Change::add(&n4).apply(&cluster.config, WITHIN, |_| {}).unwrap_err();
-    assert!(mistaken.to_string().contains("member promote n4"), "{mistaken}");
+    assert!(mistaken.to_string().contains("Change::promote"), "{mistaken}");
     let began = Instant::now();
     let within = Duration::from_secs(4);
     let refused = Change::promote(&n4).apply(&cluster.config, within, |_| {}).unwrap_err();

@@ -13,6 +13,7 @@ use crate::model::simulation::Options;
 use crate::model::simulation::cluster::links::Noise;
 use crate::model::simulation::cluster::settings::{Machine, Settings};
 use crate::model::simulation::scenario::Scenario;
+use crate::storage::journal::segment::SEGMENT;
 
 fn millis(millis: f64) -> Duration {
     Duration::from_secs_f64(millis / 1000.0)
@@ -94,7 +95,9 @@ impl Cell {
             Missing::Some => 10,
             Missing::All => 1,
         };
-        let mut cluster = with_history(1, apart(leaders, one_way, |_| sync), history, gap);
+        // Each change of a segment takes syncs, and the simulator's usual segments are tiny.
+        let settings = Settings { segment: SEGMENT, ..apart(leaders, one_way, |_| sync) };
+        let mut cluster = with_history(1, settings, history, gap);
         cluster.pass(transfer(history, millis(one_way)) + self.timeout() * 4);
         cluster.start(leaders + 2);
         cluster.finish();
