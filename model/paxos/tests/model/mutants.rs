@@ -152,6 +152,8 @@ mutants! {
     backlog_skipped: "backlog-skipped" in 4;
     follower_reads_ahead: "follower-reads-ahead" in 19;
     pieces_left_out: "pieces-left-out" in 19;
+    any_term_will_do: "any-term-will-do" in 7;
+    last_takeover_wins: "last-takeover-wins" in 12;
     newest_first: "newest-first" in 0;
     only_the_newest_is_resent: "only-the-newest-is-resent" in 0;
     gaps_wait_for_commands: "gaps-wait-for-commands" in 5;
